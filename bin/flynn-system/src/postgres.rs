@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use flynn_postgres::provider::{self, ProviderConfig};
-use flynn_postgres::{Account, PeerConfig, Settings};
+use flynn_postgres::{Account, Passwords, PeerConfig, Settings};
 use tokio::net::TcpListener;
 
 use crate::component::{self, Component, var};
@@ -44,7 +44,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         volume: options.volume.clone(),
         listen: options.listen,
         port: SERVER_PORT,
-        password: password()?.into(),
+        password: passwords()?,
         account: Account::of_server()?,
     };
     let config = PeerConfig {
@@ -68,7 +68,7 @@ async fn start_provider(component: Component) -> anyhow::Result<()> {
     let listener = component.listen(PROVIDER_PORT).await?;
     let config = ProviderConfig {
         service: service(),
-        password: password()?.into(),
+        password: passwords()?,
         discovery: discovery(&component)?,
         instance: component.instance("http", listener.local_addr()?.port())?,
     };
@@ -79,8 +79,12 @@ fn service() -> String {
     var("FLYNN_POSTGRES").unwrap_or_else(|| SERVICE.to_owned())
 }
 
-fn password() -> anyhow::Result<String> {
-    var("PGPASSWORD").context("PGPASSWORD is missing: it is the password of the role flynn")
+/// `flynn cluster rotate-database-password` sets the other two variables.
+fn passwords() -> anyhow::Result<Passwords> {
+    let current = var("PGPASSWORD").context("PGPASSWORD is missing: it is the password of the role flynn")?;
+    anyhow::ensure!(!current.contains(['\n', '\r']), "PGPASSWORD must not contain a line break");
+    let fallback = var("NEXT_PGPASSWORD").or_else(|| var("PREVIOUS_PGPASSWORD"));
+    Ok(Passwords { current: current.into(), fallback: fallback.map(Into::into) })
 }
 
 fn discovery(component: &Component) -> anyhow::Result<flynn_discoverd_client::Client> {

@@ -10,6 +10,7 @@ mod log_sink;
 mod network;
 mod pin;
 mod restore;
+mod rotate_database_password;
 mod rotate_key;
 mod scale_out;
 
@@ -32,6 +33,7 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster certificate
        flynn cluster certificate --tls-cert=<file> --tls-key=<file> [--ca-cert=<file>]
        flynn cluster rotate-key
+       flynn cluster rotate-database-password
        flynn cluster log-sink [--json]
        flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url>
          [<prefix>]
@@ -65,8 +67,9 @@ how new hosts become the old cluster.
 `network` shows what apps may connect to. `allow` opens a private network to all of them. `isolate`
 lists the connections that would fail, and asks before it keeps apps apart; `open` undoes that.
 `certificate` replaces the certificate of the cluster's domain by yours or a self-issued one.
-`rotate-key` replaces the cluster's key. Apps keep running during both; after an interruption, type
-the command again.
+`rotate-key` replaces the cluster's key, and `rotate-database-password` the password of
+PostgreSQL's superuser. Apps keep running during all three; after an interruption, type the command
+again.
 
 Options:
   -f, --force              replace a cluster of this name or address
@@ -104,6 +107,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["update-pin"] => pin::run(context, arguments.has("--clear")).await,
         ["certificate"] => certificate::run(context, arguments).await,
         ["rotate-key"] => rotate_key::run(context).await,
+        ["rotate-database-password"] => rotate_database_password::run(context).await,
         ["log-sink", ..] => log_sink::run(context, arguments).await,
         ["build-env", ..] => build_env::run(context, arguments).await,
         ["network", ..] => network::run(context, arguments).await,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use flynn_types::secret::Secret;
 use flynn_types::sirenia::PeerId;
@@ -29,7 +30,8 @@ pub(crate) enum AckPolicy {
 pub(crate) struct Upstream {
     pub(crate) host: String,
     pub(crate) port: u16,
-    pub(crate) password: Secret,
+    /// The password is not part of the configuration, because the server logs every setting that changes.
+    pub(crate) password_file: PathBuf,
     /// The upstream's replication slot for this standby. No other peer has a slot with this name.
     pub(crate) slot: String,
 }
@@ -183,7 +185,7 @@ impl Upstream {
     pub(crate) fn conninfo(&self, application: Option<&str>) -> String {
         let mut parts =
             vec![("host", self.host.clone()), ("port", self.port.to_string()), ("user", "flynn".to_owned())];
-        parts.push(("password", self.password.expose().clone()));
+        parts.push(("passfile", self.password_file.display().to_string()));
         parts.push(("connect_timeout", "5".to_owned()));
         parts.extend(application.map(|name| ("application_name", name.to_owned())));
         let parts = parts.iter().map(|(name, value)| {
@@ -192,6 +194,11 @@ impl Upstream {
         });
         parts.collect::<Vec<_>>().join(" ")
     }
+}
+
+/// Renders a password file of libpq.
+pub(crate) fn password_file(password: &Secret) -> String {
+    format!("*:*:*:flynn:{}\n", password.expose().replace('\\', r"\\").replace(':', r"\:"))
 }
 
 /// Quotes a value for `postgresql.conf`. An unescaped line feed would start another setting.
@@ -237,16 +244,25 @@ mod tests {
     }
 
     #[test]
-    fn a_password_of_any_characters_stays_one_value() {
-        let source =
-            Upstream { host: "10.0.0.2".into(), port: 5432, password: "a'b\\c\nfsync=off".into(), slot: "s".into() };
+    fn a_password_of_any_characters_stays_one_field() {
+        assert_eq!(password_file(&r"a:b\c".into()), "*:*:*:flynn:a\\:b\\\\c\n");
+    }
+
+    #[test]
+    fn a_path_of_any_characters_stays_one_value() {
+        let source = Upstream {
+            host: "10.0.0.2".into(),
+            port: 5432,
+            password_file: "a'b\\c\nfsync=off".into(),
+            slot: "s".into(),
+        };
         assert_eq!(
             source.conninfo(Some("x")),
-            "host='10.0.0.2' port='5432' user='flynn' password='a\\'b\\\\c\nfsync=off' connect_timeout='5' application_name='x'"
+            "host='10.0.0.2' port='5432' user='flynn' passfile='a\\'b\\\\c\nfsync=off' connect_timeout='5' application_name='x'"
         );
         let text = text(Mode::Standby { source: Some(source) }, &[]);
         let conninfo = value(&text, "primary_conninfo").unwrap();
-        assert!(conninfo.contains(r"password=''a\\''b\\\\c\nfsync=off''"), "{conninfo}");
+        assert!(conninfo.contains(r"passfile=''a\\''b\\\\c\nfsync=off''"), "{conninfo}");
         assert_eq!(value(&text, "primary_slot_name"), Some("'s'"));
     }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use flynn_sirenia::FenceFailure;
 use flynn_types::error::with_causes;
-use flynn_types::secret::Secret;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Tunables};
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
@@ -25,7 +24,7 @@ use crate::limits::Limits;
 use crate::lsn::WalPosition;
 use crate::programs::Programs;
 use crate::server::{Server, ServerError};
-use crate::sql::{Sql, options};
+use crate::sql::{Passwords, Sql, options};
 use crate::tunables;
 use crate::volume_dir::{VolumeDir, VolumeDirError};
 
@@ -52,7 +51,7 @@ pub struct Settings {
     pub listen: IpAddr,
     pub port: u16,
     /// Password of the role `flynn`.
-    pub password: Secret,
+    pub password: Passwords,
     /// The account that runs the server, if not the user of this process.
     pub account: Option<Account>,
 }

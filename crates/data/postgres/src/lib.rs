@@ -36,5 +36,5 @@ pub use lsn::{InvalidLsn, Lsn, WalPosition};
 pub use peer::{PeerConfig, RunError, run};
 pub use programs::{ProgramError, Programs};
 pub use server::ServerError;
-pub use sql::SqlError;
+pub use sql::{Passwords, SqlError};
 pub use volume_dir::VolumeDirError;

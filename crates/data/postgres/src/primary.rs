@@ -39,7 +39,7 @@ impl Postgres {
         let mut sql = self.sql().await?;
         // Record the generation first, so that all later writes belong to it.
         sql.record_generation(cluster.generation, initial.offset).await?;
-        setup::create_roles(&mut sql, self.settings.password.expose()).await?;
+        setup::create_roles(&mut sql, self.settings.password.current.expose()).await?;
         sql.close().await;
         setup::prepare_template(&mut self.sql_in("template1").await?).await?;
         self.ensure_downstream_slot(config).await?;

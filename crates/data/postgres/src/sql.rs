@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flynn_types::secret::Secret;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, PgConnection};
 
@@ -14,6 +15,24 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const GENERATION_PREFIX: &str = "flynn:";
 /// Older generations are dropped.
 const MAX_GENERATIONS: usize = 100;
+
+/// PostgreSQL's error code.
+const INVALID_PASSWORD: &str = "28P01";
+
+/// The passwords of the superuser `flynn`.
+#[derive(Clone)]
+pub struct Passwords {
+    /// A peer sets this password when it becomes the primary.
+    pub current: Secret,
+    /// While a deployment changes the password, the primary may be a peer of the other release, with this password.
+    pub fallback: Option<Secret>,
+}
+
+impl From<&str> for Passwords {
+    fn from(password: &str) -> Self {
+        Self { current: password.into(), fallback: None }
+    }
+}
 
 /// Why a query failed.
 #[derive(Debug, thiserror::Error)]
@@ -51,13 +70,33 @@ pub(crate) struct Sql(PgConnection);
 pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
     let options = PgConnectOptions::new_without_pgpass().host(host).port(port).database("postgres").username("flynn");
     let options = options.ssl_mode(PgSslMode::Disable).application_name("flynn-postgres");
-    options.disable_statement_logging()
+    // Some statements have a password, and the server would log those that fail or take long.
+    options
+        .options([("log_min_error_statement", "panic"), ("log_min_duration_statement", "-1")])
+        .disable_statement_logging()
 }
 
 impl Sql {
     pub(crate) async fn connect(options: &PgConnectOptions) -> Result<Self, SqlError> {
         let connecting = flynn_database::connect(options);
         Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::ConnectTimeout)??))
+    }
+
+    /// Connects as the superuser, and returns the password that the server accepted.
+    pub(crate) async fn connect_to_peer<'a>(
+        host: &str,
+        port: u16,
+        passwords: &'a Passwords,
+    ) -> Result<(Self, &'a Secret), SqlError> {
+        let first_attempt = Self::connect(&options(host, port).password(passwords.current.expose())).await;
+        match (first_attempt, &passwords.fallback) {
+            (Err(SqlError::Sql(sqlx::Error::Database(err))), Some(fallback))
+                if err.code().as_deref() == Some(INVALID_PASSWORD) =>
+            {
+                Ok((Self::connect(&options(host, port).password(fallback.expose())).await?, fallback))
+            }
+            (result, _) => Ok((result?, &passwords.current)),
+        }
     }
 
     pub(crate) async fn close(self) {

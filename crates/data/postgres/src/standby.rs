@@ -4,18 +4,17 @@ use std::time::Duration;
 
 use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
-use flynn_types::secret::Secret;
 use flynn_types::sirenia::{Config, PeerId, Role};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::configuration::{Mode, Upstream};
+use crate::configuration::{Mode, Upstream, password_file};
 use crate::database::{POLL_INTERVAL, Postgres, ServerState};
 use crate::divergence::{AttachDecision, decide_attach};
 use crate::error::PostgresError;
 use crate::lsn::{Lsn, WalPosition};
-use crate::sql::{History, Sql, options};
+use crate::sql::{History, Sql};
 
 /// How often to check a standby's replication.
 const STANDBY_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,15 +124,10 @@ impl Postgres {
         self.volume_dir.remove_staging_dir()?;
         let staging_dir = self.volume_dir.staging_dir();
         // Use a different application name, so that WAL sent to the copy does not count as the sync's acknowledgement.
-        let conninfo = Upstream { password: Secret::default(), ..source.clone() }.conninfo(Some("flynn-copy"));
+        let conninfo = source.conninfo(Some("flynn-copy"));
         self.programs
             .run("pg_basebackup", |command| {
-                command
-                    .env("PGPASSWORD", source.password.expose())
-                    .arg("--pgdata")
-                    .arg(&staging_dir)
-                    .arg("--dbname")
-                    .arg(conninfo);
+                command.arg("--pgdata").arg(&staging_dir).arg("--dbname").arg(conninfo);
                 command
                     .args(["--wal-method=stream", "--checkpoint=fast", "--no-password"])
                     .arg("--slot")
@@ -146,13 +140,23 @@ impl Postgres {
         Ok(())
     }
 
+    /// Connects to the upstream, and leaves the password that it accepted where the server reads it for replication.
+    async fn connect_to_upstream(&self, config: &Config) -> Result<Sql, PostgresError> {
+        let source = self.source(config)?;
+        let id = self.upstream_id(config)?;
+        let connected = Sql::connect_to_peer(&source.host, source.port, &self.settings.password).await;
+        let (sql, password) = connected.map_err(|err| PostgresError::UpstreamOffline { id, err })?;
+
+        self.volume_dir.write_unsynced(&source.password_file, &password_file(password))?;
+        Ok(sql)
+    }
+
     /// Verifies the upstream's identity. Returns its history and the start of the oldest WAL that it can send.
     async fn query_upstream(&self, config: &Config) -> Result<(History, Lsn), PostgresError> {
         let source = self.source(config)?;
         let expected = self.upstream_id(config)?;
         let offline = |err| PostgresError::UpstreamOffline { id: expected.clone(), err };
-        let options = options(&source.host, source.port).password(source.password.expose());
-        let mut sql = Sql::connect(&options).await.map_err(offline)?;
+        let mut sql = self.connect_to_upstream(config).await?;
         let name = sql.query_text("SHOW cluster_name").await.map_err(offline)?.unwrap_or_default();
         if name != expected.0 {
             return Err(PostgresError::WrongUpstream { expected, found: name });
@@ -269,6 +273,10 @@ impl Postgres {
             sql.close().await;
             self.restart_if_limits_changed(state, paused).await?;
             *stalled_polls = if is_streaming { 0 } else { *stalled_polls + 1 };
+            // The primary may have changed the password since this standby attached.
+            if !is_streaming && self.settings.password.fallback.is_some() {
+                self.connect_to_upstream(&config).await?.close().await;
+            }
             if *stalled_polls < MAX_STALLED_POLLS {
                 return Ok(());
             }
@@ -292,7 +300,7 @@ impl Postgres {
         Ok(Upstream {
             host: host.to_owned(),
             port,
-            password: self.settings.password.clone(),
+            password_file: self.settings.volume.join("pgpass"),
             slot: slot_name(&self.key.peer(upstream), &self.id),
         })
     }

@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     output::print_line(&format!("The key is now {new}. Everyone who had the old one adds the cluster again."))
 }
 
-fn new_key() -> String {
+pub(super) fn new_key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 

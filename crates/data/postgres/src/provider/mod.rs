@@ -15,12 +15,11 @@ use flynn_identity::{Identities, Rule};
 use flynn_tasks::Backoff;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
-use flynn_types::secret::Secret;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::sql::{Sql, SqlError, options};
+use crate::sql::{Passwords, Sql, SqlError};
 
 /// Timeout for looking up the leader in discoverd.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +29,7 @@ pub struct ProviderConfig {
     /// The peers' service name in discoverd.
     pub service: String,
     /// Password of the role `flynn`.
-    pub password: Secret,
+    pub password: Passwords,
     pub discovery: Client,
     /// The instance to register for this process.
     pub instance: Instance,
@@ -85,7 +84,7 @@ pub fn rules() -> Vec<Rule> {
 /// Connects to the current primary.
 struct Database {
     service: String,
-    password: Secret,
+    password: Passwords,
     discovery: Client,
 }
 
@@ -108,7 +107,7 @@ impl Database {
         let leader = self.discovery.leader(&self.service).await?;
         let leader = leader.ok_or_else(|| ProviderError::NoLeader(self.service.clone()))?;
         let address = leader.host_port().ok_or_else(|| ProviderError::Address(leader.addr.clone()))?;
-        let mut sql = Sql::connect(&options(address.0, address.1).password(self.password.expose())).await?;
+        let (mut sql, _) = Sql::connect_to_peer(address.0, address.1, &self.password).await?;
         match sql.query_text("SHOW transaction_read_only").await?.as_deref() {
             Some("off") => Ok(sql),
             _ => Err(ProviderError::ReadOnly),
