@@ -92,6 +92,9 @@ const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("default_toast_compression", "lz4"),
     // JIT compilation makes short queries slower.
     ("jit", "off"),
+    ("shared_preload_libraries", "pg_stat_statements"),
+    // Statements such as `ALTER ROLE` would be recorded with their passwords.
+    ("pg_stat_statements.track_utility", "off"),
 ];
 
 impl Configuration<'_> {
