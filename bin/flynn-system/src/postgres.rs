@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use flynn_postgres::provider::{self, ProviderConfig};
-use flynn_postgres::{Account, Passwords, PeerConfig, Settings};
+use flynn_postgres::{Account, Passwords, PeerConfig, Quotas, Settings};
 use tokio::net::TcpListener;
 
 use crate::component::{self, Component, var};
@@ -49,6 +49,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
     };
     let config = PeerConfig {
         settings,
+        quotas: Quotas::from_vars(&var)?,
         service: service(),
         singleton: var("SINGLETON").as_deref() == Some("true"),
         discovery: discovery(&component)?,

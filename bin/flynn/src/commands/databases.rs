@@ -3,6 +3,7 @@
 mod archived;
 mod files;
 mod postgres;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,8 @@ pub(super) use archived::ARCHIVED_DATABASES;
 pub(super) const POSTGRES: &str = "usage: flynn pg psql [--] [<argument>...]
        flynn pg dump [-q] [-f <file>] [--format <format>]
        flynn pg restore [-q] [-j <jobs>] [-f <file>]
+       flynn pg info [--json]
+       flynn pg limit <name>=<val>...
 
 Use the PostgreSQL database of an app
 
@@ -26,11 +29,15 @@ Use the PostgreSQL database of an app
 file: SQL if the file's name ends in .sql, else PostgreSQL's custom format. `restore` reads both,
 also gzipped, and replaces the tables of the dump; when something fails, nothing is changed.
 
+`info` shows the database's size, connections and limits. `limit` changes the limits `connections`,
+`size` and `temp_files`, each to a value such as 200 or 20GB, to `none`, or to `default`.
+
 Options:
   -f, --file=<file>      instead of standard output or input
   -q, --quiet            without progress
   -j, --jobs=<jobs>      restore with this many parallel connections; what fails is left out
   --format=<format>      `custom`, which pg_restore reads, or `plain`, which is SQL
+  --json                 as JSON
 ";
 
 pub(super) const MYSQL: &str = "usage: flynn mysql console [--] [<argument>...]

@@ -11,6 +11,7 @@
 mod acme;
 mod client;
 mod commands;
+mod databases;
 mod deployment;
 mod endpoints;
 mod feed;

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use flynn_types::host::JobIdentity;
+use flynn_types::platform::PlatformApp;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
@@ -84,10 +85,6 @@ pub enum Allow {
     HostsAnd(&'static [Component]),
 }
 
-/// The apps that `flynn-host bootstrap` creates.
-const PLATFORM_APPS: [&str; 9] =
-    ["blobstore", "controller", "gitreceive", "logaggregator", "postgres", "router", "status", "taffy", "tarreceive"];
-
 impl Allow {
     pub const HOSTS: Self = Self::HostsAnd(&[]);
     /// For the host API.
@@ -117,7 +114,7 @@ impl From<JobIdentity> for Caller {
             ("tarreceive", "app") => Component::ImageReceiver,
             ("status", "web") => Component::StatusPage,
             ("controller" | "postgres", _) => Component::Maintenance,
-            (app, _) if PLATFORM_APPS.contains(&app) => Component::Other,
+            (app, _) if PlatformApp::named(app).is_some() => Component::Other,
             _ => return Self::SystemApp,
         })
     }

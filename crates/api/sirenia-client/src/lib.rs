@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use flynn_http_client::ClientError;
+use flynn_http_client::{ClientError, path_segment};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, Status, Tunables};
 use http::Method;
@@ -67,6 +68,20 @@ impl Client {
     /// Changes the cluster's tunables. Only the primary does it, and only to a higher version.
     pub async fn set_tunables(&self, tunables: &Tunables) -> Result<Tunables, PeerError> {
         Ok(self.http.send_json(Method::POST, "/tunables", tunables).await?)
+    }
+
+    /// Returns the usage of all databases. Only the primary knows it.
+    pub async fn usages(&self) -> Result<Vec<DatabaseUsage>, PeerError> {
+        Ok(self.http.get_json("/usage").await?)
+    }
+
+    pub async fn usage(&self, role: &str) -> Result<DatabaseUsage, PeerError> {
+        Ok(self.http.get_json(&format!("/usage/{}", path_segment(role))).await?)
+    }
+
+    /// Replaces the limits of a role's database.
+    pub async fn set_limits(&self, role: &str, limits: &DatabaseLimits) -> Result<DatabaseUsage, PeerError> {
+        Ok(self.http.send_json(Method::PUT, &format!("/limits/{}", path_segment(role)), limits).await?)
     }
 
     /// Waits until `downstream` has caught up with this peer. Peers are identified by `key`, or else by instance id.

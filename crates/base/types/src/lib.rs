@@ -16,6 +16,7 @@
 pub mod acme;
 pub mod build;
 pub mod controller;
+pub mod database;
 pub mod discoverd;
 pub mod error;
 pub mod host;
@@ -23,6 +24,7 @@ pub mod id;
 pub mod image;
 pub mod init;
 pub mod network;
+pub mod platform;
 pub mod resource;
 pub mod roster;
 pub mod router;

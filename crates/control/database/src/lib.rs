@@ -16,6 +16,7 @@ pub mod encryption;
 mod liveness;
 mod migrate;
 mod options;
+pub mod owners;
 mod pool;
 
 pub use liveness::connect;

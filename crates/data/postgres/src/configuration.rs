@@ -62,6 +62,8 @@ const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("unix_socket_directories", ""),
     ("ssl", "on"),
     ("dynamic_shared_memory_type", "posix"),
+    // For the peers, the provider and backups, when clients have taken all other connections.
+    ("superuser_reserved_connections", "10"),
     ("wal_level", "replica"),
     ("max_wal_senders", "15"),
     // Avoids an idle launcher process.

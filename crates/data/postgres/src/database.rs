@@ -37,6 +37,16 @@ const MAX_START_RETRIES: u32 = 10;
 /// Settings of administrative connections to the local server.
 const ADMIN_SETTINGS: [(&str, &str); 3] =
     [("default_transaction_read_only", "off"), ("synchronous_commit", "local"), ("statement_timeout", "120s")];
+/// Settings of connections that must neither wait for an app nor run its code.
+const BACKGROUND_SETTINGS: [(&str, &str); 7] = [
+    ("search_path", "pg_catalog"),
+    ("role", "none"),
+    ("synchronous_commit", "local"),
+    ("lock_timeout", "300ms"),
+    ("statement_timeout", "5s"),
+    ("idle_session_timeout", "0"),
+    ("client_min_messages", "error"),
+];
 /// How long a primary that is about to stop waits for its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Short, because a takeover polls about twenty times in a row while writes wait.
@@ -162,6 +172,22 @@ impl Postgres {
 
     pub(crate) async fn sql_in(&self, database: &str) -> Result<Sql, PostgresError> {
         Ok(Sql::connect(&self.local_options().database(database).options(ADMIN_SETTINGS)).await?)
+    }
+
+    /// Connects for work beside the apps. Fails unless clients may write, and stops writing when they must.
+    pub(crate) async fn sql_if_writable(&self) -> Result<Sql, PostgresError> {
+        let mut sql = Sql::connect(&self.local_options().options(BACKGROUND_SETTINGS)).await?;
+        if sql.query_text("SHOW transaction_read_only").await?.as_deref() != Some("off") {
+            sql.close().await;
+            return Err(PostgresError::NotPrimary);
+        }
+        Ok(sql)
+    }
+
+    /// Connects to a database whose owner may have changed its settings and redefined functions.
+    pub(crate) async fn sql_in_app_database(&self, database: &str) -> Result<Sql, PostgresError> {
+        let options = self.local_options().database(database).options(ADMIN_SETTINGS).options(BACKGROUND_SETTINGS);
+        Ok(Sql::connect(&options).await?)
     }
 
     /// Puts the server into `mode` by starting it or reloading its configuration.

@@ -45,6 +45,8 @@ pub enum PostgresError {
     Program(#[from] ProgramError),
     #[error(transparent)]
     Server(#[from] ServerError),
+    #[error("ask discoverd for the controller's database")]
+    Discovery(#[from] flynn_discoverd_client::DiscoverdError),
     #[error("query the local server")]
     Sql(#[from] SqlError),
     #[error("the server did not load its new configuration: see its log")]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
-use flynn_identity::Identities;
+use flynn_identity::{Identities, Rule};
 use flynn_sirenia::driver::PeerFailed;
 use flynn_sirenia::{
     Backends, Database as _, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api,
@@ -21,6 +21,7 @@ use tracing::{error, info};
 use crate::database::{Postgres, Settings};
 use crate::error::PostgresError;
 use crate::lsn::WalPosition;
+use crate::quota::{self, Enforcer, Quotas};
 use crate::tunables;
 
 /// The instance metadata key that holds the peer's id.
@@ -34,6 +35,7 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How a peer is set up.
 pub struct PeerConfig {
     pub settings: Settings,
+    pub quotas: Quotas,
     /// The peers' service name in discoverd.
     pub service: String,
     /// Run a single peer without replication.
@@ -101,7 +103,10 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         default_tunables: tunables::defaults(),
     };
     let stop_serving = CancellationToken::new();
-    let router = api::router(api, Identities::new(Some(&config.discovery)));
+    let identities = Identities::new(Some(&config.discovery));
+    let enforcer = Arc::new(Enforcer::new(database.clone(), handle.clone(), config.discovery, config.quotas));
+    let router =
+        api::router(api, identities.clone()).merge(quota::api::endpoints().into_routes(enforcer.clone(), identities));
     let serving = flynn_http::serve(listener, router, stop_serving.clone(), ServerOptions::default());
     let lifecycle = async {
         let result = tokio::select! {
@@ -110,6 +115,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             failed = wait_until_stopped(&mut peer, config.linger) => Err(failed),
             failed = database.monitor_standby() => Err(failed.into()),
             failed = monitor_primary(&database, &handle) => Err(failed.into()),
+            never = enforcer.run() => match never {},
             never = service.evict_unreachable_partner(&handle) => match never {},
         };
         match &result {
@@ -124,6 +130,13 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     };
     let (served, result) = tokio::join!(serving, lifecycle);
     result.and(served.map_err(RunError::from))
+}
+
+/// Returns the access rules of a peer's API.
+pub fn rules() -> Vec<Rule> {
+    let mut rules = api::rules::<WalPosition>();
+    rules.extend(quota::api::endpoints().into_rules());
+    rules
 }
 
 /// Returns when the primary's volume is full while a sync and an async can take over.

@@ -56,6 +56,8 @@ impl Programs {
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.dir.join(program));
         command.env_clear().env("LC_ALL", "C.UTF-8").env("TZ", "UTC").env("PATH", "/usr/bin:/bin");
+        // The server writes the titles of its processes over its environment. The memory guard needs them in full length.
+        command.env("SPACE_FOR_PROCESS_TITLES", "-".repeat(512));
         command.stdin(Stdio::null()).kill_on_drop(true);
         if let Some(account) = self.account {
             command.uid(account.uid).gid(account.gid);

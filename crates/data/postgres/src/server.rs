@@ -85,6 +85,11 @@ impl Server {
         Ok(Self { pid, volume_dir: volume_dir.clone(), exited, exit_expected, _wait: wait })
     }
 
+    /// Returns the process id while the server accepts connections.
+    pub(crate) fn pid_if_ready(&self) -> Option<Pid> {
+        (!self.exit_expected.load(Ordering::Acquire)).then_some(self.pid)
+    }
+
     pub(crate) fn is_running(&self) -> bool {
         self.exited.borrow().is_none()
     }

@@ -115,6 +115,16 @@ impl Sql {
         Ok(row.flatten())
     }
 
+    /// The query must return its number as text.
+    pub(crate) async fn query_number(&mut self, sql: &str) -> Result<u64, SqlError> {
+        let text = self.query_text(sql).await?.unwrap_or_default();
+        text.parse().map_err(|_| SqlError::UnexpectedResult(text))
+    }
+
+    pub(crate) fn connection(&mut self) -> &mut PgConnection {
+        &mut self.0
+    }
+
     pub(crate) async fn query_bool(&mut self, sql: &str) -> Result<bool, SqlError> {
         Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_one(&mut self.0).await?)
     }

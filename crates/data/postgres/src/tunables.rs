@@ -20,7 +20,7 @@ const TIME: Kind = Kind::Quantity(&["ms", "s", "min", "h"]);
 ///
 /// The defaults are for a server that shares a small machine with everything else.
 const TUNABLES: &[(&str, &str, Kind)] = &[
-    ("max_connections", "400", Kind::Number(20, 10_000)),
+    ("max_connections", "500", Kind::Number(20, 10_000)),
     ("shared_buffers", "32MB", MEMORY),
     ("work_mem", "4MB", MEMORY),
     ("maintenance_work_mem", "64MB", MEMORY),

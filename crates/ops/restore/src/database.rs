@@ -88,9 +88,15 @@ impl<'a> Databases<'a> {
             Some(false) => "ALTER",
             None => "CREATE",
         };
+        // The comment has the role's limits.
+        let comment =
+            sqlx::query_scalar("SELECT quote_nullable(shobj_description(to_regrole(quote_ident($1)), 'pg_authid'))");
+        let comment: String =
+            comment.bind(user).fetch_one(&mut self.saved.connect("postgres").await?).await.with_context(creating)?;
         let password_literal = password.replace('\'', "''");
         for statement in [
             format!("{role} ROLE \"{user}\" LOGIN PASSWORD '{password_literal}'"),
+            format!("COMMENT ON ROLE \"{user}\" IS {comment}"),
             format!("DROP DATABASE IF EXISTS \"{new}\" WITH (FORCE)"),
             format!("CREATE DATABASE \"{new}\" OWNER \"{user}\""),
             format!("REVOKE CONNECT ON DATABASE \"{new}\" FROM PUBLIC"),

@@ -68,7 +68,7 @@ fn admitted_if(condition: bool) -> Outcome {
 fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe> {
     let apis = [
         ("postgres-api", 80, flynn_postgres::provider::rules()),
-        ("postgres", 5433, flynn_sirenia::api::rules::<flynn_postgres::WalPosition>()),
+        ("postgres", 5433, flynn_postgres::rules()),
         ("logaggregator", 80, flynn_logaggregator::rules()),
         ("controller-scheduler", 80, flynn_scheduler::driver::rules()),
         ("blobstore", 80, flynn_blobstore::rules()),

@@ -6,7 +6,7 @@ use std::path::Path;
 use flynn_archive::postgres::{DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
-use super::{Database, files, with_arguments};
+use super::{Database, files, usage, with_arguments};
 use crate::attach::Source;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -40,6 +40,8 @@ impl Format {
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     match arguments.command()[..] {
+        ["info"] => usage::show(context, arguments.has("--json")).await,
+        ["limit"] => usage::set_limits(context, &arguments.values("<name>=<val>")).await,
         ["dump"] => {
             let requested = arguments.value("--format");
             let file = arguments.value("--file");

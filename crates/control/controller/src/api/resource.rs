@@ -1,10 +1,12 @@
 //! Providers and resources.
 
 mod provision;
+mod usage;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use flynn_types::controller::{EventType, Provider, Resource, ResourceReq};
+use flynn_types::database::DatabaseLimits;
 use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
@@ -23,6 +25,9 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/providers/{provider}", "A provider", read_provider)
         .get("/resources", "All resources, newest first", list)
         .get("/apps/{app}/resources", "Resources of an app", list_of_app)
+        .get("/apps/{app}/resources/{id}/usage", "Size, connections and limits of a database", usage::read)
+        .put("/providers/{provider}/resources/{id}/limits", "Replace the limits of a database", usage::set_limits)
+        .request::<DatabaseLimits>()
         .get("/providers/{provider}/resources", "Resources of a provider", list_of_provider)
         .post("/providers/{provider}/resources", "Provision a resource", provision::provision)
         .request::<ResourceReq>()

@@ -6,6 +6,7 @@ use flynn_types::controller::{
     App, DomainMigration, Formation, Job, NewJob, Provider, Release, Resource, ResourceReq, ScaleRequestEvent, Sink,
     Strategy, Volume,
 };
+use flynn_types::database::DatabaseLimits;
 use flynn_types::image::Artifact;
 use flynn_types::router::Route;
 
@@ -163,6 +164,7 @@ bodies! {
         ("id", NAME), ("app_id", NAME), ("artifacts", NAMES), ("env", TEXT_MAP), ("meta", TEXT_MAP),
         ("processes", Kind::Map(&PROCESS)), ("created_at", TIME), ("artifact", NAME),
     ];
+    DatabaseLimits: [], [("connections", I32), ("size_bytes", I64), ("temp_bytes", I64)];
     Formation: [], [
         ("app", NAME), ("release", NAME), ("processes", COUNTS), ("tags", TAGS), ("created_at", TIME),
         ("updated_at", TIME),

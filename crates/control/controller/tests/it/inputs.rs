@@ -167,6 +167,12 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             json!({ "external_id": "e" }),
         ),
         (
+            "put",
+            "/providers/{provider}/resources/{id}/limits",
+            format!("/providers/made/resources/{}/limits", fresh()),
+            json!({}),
+        ),
+        (
             "post",
             "/apps/{app}/routes",
             "/apps/shop/routes".into(),

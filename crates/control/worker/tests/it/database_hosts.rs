@@ -126,6 +126,7 @@ impl Machines {
                 password: PASSWORD.into(),
                 account: Account::of_server().expect("the account of the server"),
             },
+            quotas: flynn_postgres::Quotas::for_memory(1 << 30),
             service: KIND.to_owned(),
             singleton,
             discovery: self.discovery.clone(),

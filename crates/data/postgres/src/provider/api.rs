@@ -7,6 +7,8 @@ use axum::extract::{Query, State};
 use axum::http::Method;
 use flynn_http::Failure;
 use flynn_identity::{Allow, Component, Endpoints};
+use flynn_sirenia_client::{Client as PeerClient, PeerError};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,8 @@ pub(super) fn endpoints() -> Endpoints<Arc<Database>> {
         .route(Method::GET, "/ping", Allow::Anyone, ping)
         .route(Method::POST, "/databases", Allow::HostsAnd(&[Component::Controller]), provision)
         .route(Method::DELETE, "/databases", Allow::HostsAnd(&[Component::Controller]), deprovision)
+        .route(Method::GET, "/databases/usage", Allow::HostsAnd(&[Component::Controller]), usage)
+        .route(Method::PUT, "/databases/limits", Allow::HostsAnd(&[Component::Controller]), set_limits)
 }
 
 /// A resource for the controller.
@@ -68,16 +72,42 @@ async fn provision(State(database): State<Arc<Database>>) -> Result<Json<Resourc
 }
 
 #[derive(Deserialize)]
-struct DeprovisionQuery {
+struct ResourceQuery {
     #[serde(default)]
     id: String,
 }
 
-async fn deprovision(
+impl ResourceQuery {
+    fn resource(&self) -> Result<ResourceId, ApiError> {
+        ResourceId::parse(&self.id).ok_or_else(|| ApiError::validation("id", "is invalid"))
+    }
+}
+
+async fn usage(
     State(database): State<Arc<Database>>,
-    Query(query): Query<DeprovisionQuery>,
-) -> Result<(), Failure> {
-    let id = ResourceId::parse(&query.id).ok_or_else(|| ApiError::validation("id", "is invalid"))?;
+    Query(query): Query<ResourceQuery>,
+) -> Result<Json<DatabaseUsage>, Failure> {
+    let role = query.resource()?.user;
+    let primary = PeerClient::of(&database.leader().await?).map_err(peer_failure)?;
+    primary.usage(&role).await.map(Json).map_err(peer_failure)
+}
+
+async fn set_limits(
+    State(database): State<Arc<Database>>,
+    Query(query): Query<ResourceQuery>,
+    flynn_http::Json(limits): flynn_http::Json<DatabaseLimits>,
+) -> Result<Json<DatabaseUsage>, Failure> {
+    let role = query.resource()?.user;
+    let primary = PeerClient::of(&database.leader().await?).map_err(peer_failure)?;
+    primary.set_limits(&role, &limits).await.map(Json).map_err(peer_failure)
+}
+
+fn peer_failure(err: PeerError) -> Failure {
+    ApiError::unavailable(format!("ask the primary: {}", with_causes(&err))).into()
+}
+
+async fn deprovision(State(database): State<Arc<Database>>, Query(query): Query<ResourceQuery>) -> Result<(), Failure> {
+    let id = query.resource()?;
     let removal = tokio::spawn(async move {
         let mut sql = database.connect().await?;
         remove(&mut sql, &id).await?;

@@ -101,11 +101,14 @@ impl Database {
         }
     }
 
+    async fn leader(&self) -> Result<Instance, ProviderError> {
+        self.discovery.leader(&self.service).await?.ok_or_else(|| ProviderError::NoLeader(self.service.clone()))
+    }
+
     /// Connects to a writable primary. There is no pool: requests are rare, idle connections cost memory, and after a
     /// failover they would point to the wrong server.
     async fn connect(&self) -> Result<Sql, ProviderError> {
-        let leader = self.discovery.leader(&self.service).await?;
-        let leader = leader.ok_or_else(|| ProviderError::NoLeader(self.service.clone()))?;
+        let leader = self.leader().await?;
         let address = leader.host_port().ok_or_else(|| ProviderError::Address(leader.addr.clone()))?;
         let (mut sql, _) = Sql::connect_to_peer(address.0, address.1, &self.password).await?;
         match sql.query_text("SHOW transaction_read_only").await?.as_deref() {

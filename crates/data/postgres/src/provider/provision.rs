@@ -4,6 +4,7 @@ use flynn_types::secret::Secret;
 use rand::Rng as _;
 use tracing::warn;
 
+use crate::quota::DEFAULT_APP_CONNECTIONS;
 use crate::sql::{Sql, SqlError};
 
 /// An app's credentials. Each part has 32 hexadecimal digits, so it is safe in SQL and URLs.
@@ -17,7 +18,7 @@ pub(super) struct Credentials {
 /// Names a resource: `/databases/<user>:<database>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResourceId {
-    user: String,
+    pub(super) user: String,
     database: String,
 }
 
@@ -54,7 +55,12 @@ impl ResourceId {
 pub(super) async fn create(sql: &mut Sql, credentials: &Credentials) -> Result<(), SqlError> {
     let Credentials { user, password, database } = credentials;
     let steps = [
-        format!("CREATE ROLE \"{user}\" LOGIN PASSWORD '{}'", password.expose()),
+        format!(
+            "CREATE ROLE \"{user}\" LOGIN CONNECTION LIMIT {DEFAULT_APP_CONNECTIONS} PASSWORD '{}'",
+            password.expose()
+        ),
+        // An empty record of limits stands for the cluster's defaults, which the primary's peer applies in a moment.
+        format!("COMMENT ON ROLE \"{user}\" IS '{{}}'"),
         format!("CREATE DATABASE \"{database}\" OWNER \"{user}\""),
         format!("REVOKE CONNECT ON DATABASE \"{database}\" FROM PUBLIC"),
         format!("GRANT ALL ON DATABASE \"{database}\" TO \"{user}\""),

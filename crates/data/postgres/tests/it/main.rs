@@ -3,6 +3,7 @@
 mod cluster;
 mod fence;
 mod provider;
+mod quotas;
 mod rig;
 mod singleton;
 mod writer;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flynn_discoverd::{Config, Discoverd};
 use flynn_discoverd_client::Client;
-use flynn_postgres::{Account, PeerConfig, RunError, Settings, run};
+use flynn_postgres::{Account, PeerConfig, Quotas, RunError, Settings, run};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::Status;
 use nix::sys::signal::{Signal, kill};
@@ -29,6 +29,7 @@ pub(crate) fn wait_timeout() -> Duration {
 
 pub(crate) struct Cluster {
     pub(crate) client: Client,
+    pub(crate) quotas: Quotas,
     volumes: tempfile::TempDir,
     _discoverd: Discoverd,
     _store: tempfile::TempDir,
@@ -78,7 +79,7 @@ impl Cluster {
         let client = Client::from_list(&addr.to_string()).unwrap();
         let volumes = tempfile::tempdir().unwrap();
         open_to_all(volumes.path());
-        Self { client, volumes, _discoverd: discoverd, _store: store }
+        Self { client, quotas: Quotas::for_memory(1 << 30), volumes, _discoverd: discoverd, _store: store }
     }
 
     /// A volume of limited size, until the guard is dropped.
@@ -109,6 +110,7 @@ impl Cluster {
         let instance = Instance::new("tcp", &format!("{ip}:5432"), Default::default());
         let config = PeerConfig {
             settings,
+            quotas: self.quotas,
             service: SERVICE.to_owned(),
             singleton,
             discovery: self.client.clone(),

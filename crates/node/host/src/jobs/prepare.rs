@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flynn_identity::{Caller, Component};
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
 use flynn_types::resource::ResourceType;
@@ -131,9 +132,18 @@ pub(crate) fn scratch_bytes(job: &Job) -> u64 {
 }
 
 /// Memory limit in bytes; the host limits also jobs that ask for none.
+///
+/// The platform's database gets a quarter of the host's memory unless an operator has chosen its limit. Releases store the
+/// default as if it had been chosen, so only another value counts as a choice.
 pub(crate) fn memory_bytes(job: &Job) -> i64 {
     let default = ResourceType::Memory.default_limit().unwrap_or(1 << 30);
-    job.resources.limit(ResourceType::Memory).filter(|limit| *limit > 0).unwrap_or(default)
+    let limit = job.resources.limit(ResourceType::Memory).filter(|limit| *limit > 0).unwrap_or(default);
+    if limit != default || Caller::from(job.identity()) != Caller::Component(Component::DatabasePeer) {
+        return limit;
+    }
+
+    let machine = rustix::system::sysinfo();
+    default.max((machine.totalram * u64::from(machine.mem_unit) / 4).cast_signed())
 }
 
 /// Returns the maximum number of processes and threads of a job.

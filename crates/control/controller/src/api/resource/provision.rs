@@ -31,12 +31,17 @@ struct ProvisionResponse {
     env: Option<BTreeMap<String, String>>,
 }
 
-fn client(provider: &Provider) -> Client {
+pub(super) fn client(provider: &Provider) -> Client {
     Client::new(&provider.url).with_timeout(PROVISION_TIMEOUT)
 }
 
+/// Returns the query string by which a provider finds a resource.
+pub(super) fn id_query(external_id: &str) -> String {
+    format!("?id={}", url::form_urlencoded::byte_serialize(external_id.as_bytes()).collect::<String>())
+}
+
 /// Passes the provider's own message on to the client.
-fn provider_error(provider: &Provider, error: &ClientError) -> Error {
+pub(super) fn provider_error(provider: &Provider, error: &ClientError) -> Error {
     let detail = match error {
         ClientError::Status { status, error } => json!({ "status": status, "message": error.message }),
         other => json!({ "message": other.to_string() }),
@@ -86,8 +91,7 @@ async fn record(api: &ApiState, provider: &Provider, resource: &Resource, refere
 
 /// Succeeds if the resource no longer exists.
 async fn delete_at_provider(provider: &Provider, external_id: &str) -> Result<(), ClientError> {
-    let query: String = url::form_urlencoded::byte_serialize(external_id.as_bytes()).collect();
-    match client(provider).send(Method::DELETE, &format!("?id={query}")).await {
+    match client(provider).send(Method::DELETE, &id_query(external_id)).await {
         Err(err) if err.is_not_found() => Ok(()),
         result => result,
     }

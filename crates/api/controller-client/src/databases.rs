@@ -1,0 +1,28 @@
+//! Requests about the usage and the limits of databases.
+
+use flynn_http_client::{ClientError, path_segment};
+use flynn_types::controller::Resource;
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use http::Method;
+
+use crate::Client;
+
+impl Client {
+    pub async fn database_usage(&self, app: &str, resource: &str) -> Result<DatabaseUsage, ClientError> {
+        self.http.get_json(&format!("/apps/{}/resources/{}/usage", path_segment(app), path_segment(resource))).await
+    }
+
+    /// Replaces the database's own limits. Safe to repeat.
+    pub async fn set_database_limits(
+        &self,
+        resource: &Resource,
+        limits: &DatabaseLimits,
+    ) -> Result<DatabaseUsage, ClientError> {
+        let path = format!(
+            "/providers/{}/resources/{}/limits",
+            path_segment(&resource.provider_id),
+            path_segment(&resource.id)
+        );
+        self.http.send_json(Method::PUT, &path, limits).await
+    }
+}

@@ -1,0 +1,213 @@
+//! Applies the limits while this peer's server takes writes.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use flynn_database::owners::{self, Owner};
+use flynn_discoverd_client::Client as Discoverd;
+use flynn_sirenia::Handle;
+use flynn_types::database::{DatabaseLimits, DatabaseUsage, ReachedLimit};
+use flynn_types::error::with_causes;
+use flynn_types::sirenia::Role;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use super::check::{Check, History, Server};
+use super::memory::MemoryGuard;
+use super::plan::{self, Disk};
+use super::tenants::{self, Record, Tenant};
+use super::{Quotas, api};
+use crate::sql::SqlError;
+use crate::{Postgres, PostgresError};
+
+/// Between two looks at the free space and the number of processes, which need no connection.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Between two passes on a server where neither changes much.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+const NOTABLE_BYTES: u64 = 8 << 20;
+const NOTABLE_PROCESSES: usize = 10;
+/// The owners are read again after this time, or sooner if a role has none.
+const MAX_OWNERS_AGE: Duration = Duration::from_secs(60);
+const MIN_OWNERS_AGE: Duration = Duration::from_secs(1);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Enforcer {
+    database: Arc<Postgres>,
+    peer: Handle,
+    discovery: Discoverd,
+    quotas: Quotas,
+    memory: MemoryGuard,
+    /// Locked during a pass.
+    state: tokio::sync::Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Both by role.
+    histories: BTreeMap<String, History>,
+    owners: BTreeMap<String, Owner>,
+    owners_read_at: Option<Instant>,
+}
+
+impl Enforcer {
+    pub(crate) fn new(database: Arc<Postgres>, peer: Handle, discovery: Discoverd, quotas: Quotas) -> Self {
+        let memory = MemoryGuard::start(&database, quotas);
+        let discovery = discovery.with_retry_timeout(Duration::ZERO).with_request_timeout(DISCOVERY_TIMEOUT);
+        Self { database, peer, discovery, quotas, memory, state: tokio::sync::Mutex::default() }
+    }
+
+    pub(crate) async fn run(&self) -> Infallible {
+        loop {
+            let started_at = Instant::now();
+            let free_bytes = self.free_bytes();
+            let processes = self.memory.process_count();
+            if self.peer.snapshot().peer.role == Role::Primary
+                && let Err(err) = self.pass(None).await
+            {
+                debug!(err = with_causes(&err), "cannot check the limits of apps");
+            }
+
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                if started_at.elapsed() >= IDLE_INTERVAL
+                    || self.free_bytes().abs_diff(free_bytes) >= NOTABLE_BYTES
+                    || self.memory.process_count().abs_diff(processes) >= NOTABLE_PROCESSES
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.database.volume_dir.free_bytes().unwrap_or_default()
+    }
+
+    pub(super) fn own_disk(&self) -> std::io::Result<Disk> {
+        let volume = &self.database.volume_dir;
+        Ok(Disk { free_bytes: volume.free_bytes()?, reserve_bytes: self.quotas.disk_reserve(volume.total_bytes()?) })
+    }
+
+    /// Stores the limits of a role, if it exists. The next pass applies them.
+    pub(super) async fn set_limits(&self, role: &str, limits: DatabaseLimits) -> Result<(), PostgresError> {
+        let _pass = self.state.lock().await;
+        let mut sql = self.database.sql_if_writable().await?;
+        sql.execute("SET synchronous_commit = on").await?;
+        if let Some(tenant) = tenants::list(&mut sql).await?.iter().find(|tenant| tenant.role == role) {
+            tenant.save(&mut sql, Record { limits, ..tenant.record() }).await?;
+        }
+        sql.close().await;
+        Ok(())
+    }
+
+    /// Applies the limits, and returns the usage of all roles. The size of `exact_role` does not come from the cache.
+    pub(super) async fn pass(&self, exact_role: Option<&str>) -> Result<Vec<DatabaseUsage>, PostgresError> {
+        let state = &mut *self.state.lock().await;
+        let disk = self.fullest_disk().await?;
+        let mut sql = self.database.sql_if_writable().await?;
+        let tenants = tenants::list(&mut sql).await?;
+        self.refresh_owners(state, &tenants).await?;
+
+        let max_connections = sql.query_number("SHOW max_connections").await?;
+        let connection_budget = self.quotas.connection_budget(max_connections);
+        let apps =
+            tenants.iter().filter(|tenant| state.owners.get(&tenant.role).is_none_or(|owner| !owner.is_platform));
+        let server = Server {
+            disk,
+            connection_budget,
+            connection_share: plan::fair_share(apps.map(Tenant::connections).collect(), connection_budget),
+            temp_bytes_by_pid: tenants::temp_bytes_by_pid(&self.database.volume_dir.database()),
+        };
+
+        let mut usages = Vec::new();
+        for tenant in &tenants {
+            let history = state.histories.entry(tenant.role.clone()).or_default();
+            if exact_role == Some(&tenant.role) {
+                history.measured_at = None;
+            }
+            let owner = state.owners.get(&tenant.role).cloned().unwrap_or_default();
+            let mut check = Check {
+                database: &self.database,
+                sql: &mut sql,
+                server: &server,
+                tenant,
+                history,
+                is_platform: owner.is_platform,
+                usage: self.usage_of(tenant, owner),
+            };
+            // A database may be dropped at any moment, which must not keep the others from their turn.
+            if let Err(err) = check.run().await {
+                warn!(role = tenant.role, err = with_causes(&err), "cannot apply the limits of a database");
+            }
+            usages.push(check.usage);
+        }
+
+        if state.histories.len() > tenants.len() {
+            state.histories.retain(|role, _| tenants.iter().any(|tenant| tenant.role == *role));
+        }
+        sql.close().await;
+        Ok(usages)
+    }
+
+    /// Standbys store the same data, so the fullest disk counts. A peer that does not respond is left out.
+    async fn fullest_disk(&self) -> std::io::Result<Disk> {
+        let cluster = self.peer.snapshot().peer.state.unwrap_or_default();
+        let standbys = join_all(cluster.sync.iter().chain(&cluster.asyncs).map(api::disk_of)).await;
+
+        let mut fullest = self.own_disk()?;
+        for disk in standbys.into_iter().flatten() {
+            fullest = std::cmp::min_by_key(fullest, disk, |disk| disk.headroom());
+        }
+        Ok(fullest)
+    }
+
+    /// Fails only if the owners were never read, because the platform's own databases must not be taken for those of apps.
+    async fn refresh_owners(&self, state: &mut State, tenants: &[Tenant]) -> Result<(), PostgresError> {
+        let has_stranger = tenants.iter().any(|tenant| !state.owners.contains_key(&tenant.role));
+        let max_age = if has_stranger { MIN_OWNERS_AGE } else { MAX_OWNERS_AGE };
+        if state.owners_read_at.is_some_and(|at| at.elapsed() < max_age) {
+            return Ok(());
+        }
+
+        match self.read_owners().await {
+            Ok(owners) => state.owners = owners,
+            Err(err) if state.owners_read_at.is_none() => return Err(err),
+            Err(err) => debug!(err = with_causes(&err), "cannot read which apps have which databases"),
+        }
+        state.owners_read_at = Some(Instant::now());
+        Ok(())
+    }
+
+    async fn read_owners(&self) -> Result<BTreeMap<String, Owner>, PostgresError> {
+        let Some(name) = owners::controller_database(&self.discovery).await? else { return Ok(BTreeMap::new()) };
+        let mut sql = self.database.sql_in_app_database(&name).await?;
+        let owners = owners::by_role(sql.connection()).await.map_err(SqlError::from)?;
+        sql.close().await;
+        Ok(owners)
+    }
+
+    /// Returns the part of the usage that needs no further query.
+    fn usage_of(&self, tenant: &Tenant, owner: Owner) -> DatabaseUsage {
+        let own = tenant.record().limits;
+        let mut usage = DatabaseUsage::default();
+        usage.role.clone_from(&tenant.role);
+        usage.apps = owner.apps;
+        usage.connections = tenant.connections();
+        usage.own_limits = own;
+        usage.query_memory_bytes = self.quotas.query_memory_bytes;
+        usage.server_memory_bytes = self.quotas.server_memory_bytes;
+
+        if !owner.is_platform {
+            usage.limits.connections = own.connections.or(Some(self.quotas.app_connections));
+            usage.limits.size_bytes = own.size_bytes.or(Some(self.quotas.app_size_bytes));
+            usage.limits.temp_bytes = own.temp_bytes.or(Some(self.quotas.app_temp_bytes));
+        }
+        if self.memory.has_limited(&tenant.role) {
+            usage.reached_limits.push(ReachedLimit::Memory);
+        }
+        usage
+    }
+}

@@ -1,0 +1,191 @@
+//! Makes queries fail before the kernel would kill one of the server's processes, which restarts the whole server.
+//!
+//! Each process has a limit on its private memory (`RLIMIT_DATA`), at which an allocation fails with "out of memory". When all
+//! connections together approach the job's limit, the limit of the largest ones is lowered to their fair share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::read_to_string;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rustix::process::{Gid, Pid, Resource, Rlimit, Signal, Uid, kill_process, prlimit};
+use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
+use tracing::warn;
+
+use super::{Quotas, plan};
+use crate::{Account, Postgres};
+
+/// How long a limit that stopped a query stays in the reports.
+pub(super) const REPORT_PERIOD: Duration = Duration::from_secs(30);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A connection that uses less is never limited for the sake of others.
+const MIN_SHARE_BYTES: u64 = 16 << 20;
+/// The share of the memory beside the shared buffers that all processes may allocate. The rest covers their growth between
+/// two polls, and the kernel's needs.
+const ALLOCATION_PERCENT: u64 = 65;
+/// A lower limit does not keep a process from filling memory that it has allocated already. Above this share of resident
+/// memory, the queries of limited processes are therefore cancelled.
+const CANCEL_PERCENT: u64 = 75;
+
+/// Its thread ends when this is dropped.
+pub(super) struct MemoryGuard(Arc<Mutex<Observations>>);
+
+#[derive(Default)]
+struct Observations {
+    process_count: usize,
+    /// When a connection of each role was last limited.
+    limited_at: BTreeMap<String, Instant>,
+}
+
+struct Process {
+    pid: Pid,
+    allocated_bytes: u64,
+    resident_bytes: u64,
+}
+
+/// The state of the thread for one run of the server.
+struct Watcher {
+    server: Pid,
+    quotas: Quotas,
+    /// The memory that is left for private use.
+    available_bytes: u64,
+    /// The processes whose limit is lowered.
+    limited: BTreeSet<i32>,
+}
+
+impl MemoryGuard {
+    pub(super) fn start(database: &Arc<Postgres>, quotas: Quotas) -> Self {
+        let observations = Arc::default();
+        let shared = Arc::downgrade(&observations);
+        let account = database.settings.account;
+        let database = Arc::downgrade(database);
+        std::thread::spawn(move || {
+            if let Some(Err(err)) = account.map(take_real_ids) {
+                warn!(%err, "cannot act as the server's user, which limiting the memory of queries may need");
+            }
+            watch(&database, &shared, quotas);
+        });
+        Self(observations)
+    }
+
+    pub(super) fn process_count(&self) -> usize {
+        self.0.lock().process_count
+    }
+
+    pub(super) fn has_limited(&self, role: &str) -> bool {
+        self.0.lock().limited_at.contains_key(role)
+    }
+}
+
+fn watch(database: &Weak<Postgres>, observations: &Weak<Mutex<Observations>>, quotas: Quotas) {
+    let mut watcher: Option<Watcher> = None;
+    while let Some(observations) = observations.upgrade() {
+        let server = database.upgrade().and_then(|database| database.running()?.pid_if_ready());
+        if server != watcher.as_ref().map(|watcher| watcher.server) {
+            watcher = server.map(|server| Watcher::new(server, quotas));
+        }
+        std::thread::sleep(watcher.as_mut().map_or(IDLE_POLL_INTERVAL, |watcher| watcher.poll(&observations)));
+    }
+}
+
+/// Without `CAP_SYS_RESOURCE`, even root may only change the limits of processes that have its real ids. Only this thread
+/// takes the ids, and it keeps its effective ones.
+fn take_real_ids(account: Account) -> rustix::io::Result<()> {
+    set_thread_res_gid(Gid::from_raw(account.gid), Gid::ROOT, Gid::ROOT)?;
+    set_thread_res_uid(Uid::from_raw(account.uid), Uid::ROOT, Uid::ROOT)
+}
+
+impl Watcher {
+    fn new(server: Pid, quotas: Quotas) -> Self {
+        // Later processes inherit the limit.
+        set_limit(server, quotas.query_memory_bytes);
+        for process in children(server) {
+            set_limit(process.pid, quotas.query_memory_bytes);
+        }
+
+        let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_memory_bytes(server));
+        Self { server, quotas, available_bytes, limited: BTreeSet::new() }
+    }
+
+    /// Adjusts the limits, and returns the time until the next poll.
+    fn poll(&mut self, observations: &Mutex<Observations>) -> Duration {
+        let processes = children(self.server);
+        let budget = self.available_bytes / 100 * ALLOCATION_PERCENT;
+        let allocations: Vec<_> = processes.iter().map(|process| process.allocated_bytes).collect();
+        let has_large_query = allocations.iter().any(|bytes| *bytes > 2 * MIN_SHARE_BYTES);
+        let is_busy = has_large_query && allocations.iter().sum::<u64>() > budget / 4;
+        let share = plan::fair_share(allocations, budget).max(MIN_SHARE_BYTES);
+        let resident: u64 = processes.iter().map(|process| process.resident_bytes).sum();
+
+        let limited_before = std::mem::take(&mut self.limited);
+        for process in &processes {
+            let id = process.pid.as_raw_nonzero().get();
+            if process.allocated_bytes > share
+                && let Some(role) = role_of(process.pid)
+            {
+                set_limit(process.pid, share.min(self.quotas.query_memory_bytes));
+                if resident > self.available_bytes / 100 * CANCEL_PERCENT {
+                    let _ = kill_process(process.pid, Signal::INT); // fails if it has exited
+                }
+                self.limited.insert(id);
+                observations.lock().limited_at.insert(role, Instant::now());
+            } else if limited_before.contains(&id) {
+                set_limit(process.pid, self.quotas.query_memory_bytes);
+            }
+        }
+
+        let mut observations = observations.lock();
+        observations.process_count = processes.len();
+        observations.limited_at.retain(|_, at| at.elapsed() < REPORT_PERIOD);
+        if is_busy { BUSY_POLL_INTERVAL } else { IDLE_POLL_INTERVAL }
+    }
+}
+
+/// Changes only the soft limit, because raising a hard one needs a capability.
+fn set_limit(pid: Pid, bytes: u64) {
+    let maximum = rustix::process::getrlimit(Resource::Data).maximum;
+    let _ = prlimit(Some(pid), Resource::Data, Rlimit { current: Some(bytes), maximum }); // fails if it has exited
+}
+
+fn read_proc(pid: Pid, file: &str) -> String {
+    read_to_string(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default()
+}
+
+fn children(server: Pid) -> Vec<Process> {
+    let page_bytes = rustix::param::page_size() as u64;
+    let list = read_proc(server, &format!("task/{}/children", server.as_raw_nonzero()));
+
+    let mut processes = Vec::new();
+    for pid in list.split(' ').filter_map(|word| Pid::from_raw(word.parse().ok()?)) {
+        let pages: Vec<u64> = read_proc(pid, "statm").split_whitespace().flat_map(str::parse).collect();
+        let [_, resident, shared, _, _, data, ..] = pages[..] else { continue };
+        processes.push(Process {
+            pid,
+            allocated_bytes: data * page_bytes,
+            resident_bytes: resident.saturating_sub(shared) * page_bytes,
+        });
+    }
+    processes
+}
+
+/// Returns the size of the shared mappings, which are mostly `shared_buffers`.
+fn shared_memory_bytes(server: Pid) -> u64 {
+    let maps = read_proc(server, "maps");
+    let ranges = maps.lines().filter_map(|line| line.split_once(" rw-s ")?.0.split_once('-'));
+    ranges
+        .filter_map(|(start, end)| Some(u64::from_str_radix(end, 16).ok()? - u64::from_str_radix(start, 16).ok()?))
+        .sum()
+}
+
+/// Returns the role of a process that runs queries. The server's other processes must not be limited: their failure is fatal.
+fn role_of(pid: Pid) -> Option<String> {
+    // The title is `postgres: CLUSTER: ROLE DATABASE HOST(PORT) …` or `postgres: CLUSTER: parallel worker for PID N`.
+    let title = read_proc(pid, "cmdline");
+    match title.split([' ', '\0']).skip(2).collect::<Vec<_>>()[..] {
+        ["parallel", "worker", "for", "PID", leader, ..] => role_of(Pid::from_raw(leader.parse().ok()?)?),
+        [role, _, client, ..] if client.ends_with(')') && role != "walsender" => Some(role.to_owned()),
+        _ => None,
+    }
+}
