@@ -1,15 +1,16 @@
 //! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files and the key of the
 //! controller's database to a cluster backup (`docs/blobstore.md`).
 
+mod lock_watch;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use flynn_blobstore::{database_with_files, dump_with_files};
-use flynn_database::options_from_vars;
+use flynn_database::{options_from_vars, owners};
 use flynn_discoverd_client::Client;
-use flynn_types::discoverd::{CONTROLLER_SERVICE, ControllerMeta};
 use tokio::process::Command;
 
 use crate::component::var;
@@ -41,10 +42,22 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
     let files = database_with_files(discovery).await.context("look for the blob store")?;
-    let files = files.map(|name| options_from_vars(&var).map(|options| options.database(&name))).transpose()?;
+    let server = options_from_vars(&var)?;
+    let files = files.map(|name| server.clone().database(&name));
+    let keys = key_sql(discovery).await?;
+
+    let application = format!("flynn-backup-{}", uuid::Uuid::new_v4());
     let mut command = Command::new(REAL);
-    command.args(&options.arguments);
-    Ok(dump_with_files(command, files.as_ref(), &key_sql(discovery).await?, &mut tokio::io::stdout()).await?)
+    command.args(&options.arguments).env("PGAPPNAME", &application);
+    // Otherwise a server process that waits for a lock would outlive a failed backup, and keep its other locks.
+    command.env("PGOPTIONS", "-c client_connection_check_interval=1s -c tcp_keepalives_idle=10");
+
+    let mut output = tokio::io::stdout();
+    tokio::select! {
+        dumped = dump_with_files(command, files.as_ref(), &keys, &mut output) => dumped?,
+        failure = lock_watch::watch(&server, discovery, &application) => failure?,
+    }
+    Ok(())
 }
 
 /// Returns the SQL that lets another cluster read the secrets in the controller's database.
@@ -52,10 +65,10 @@ async fn key_sql(discovery: &Client) -> anyhow::Result<String> {
     let Some(key) = discovery.database_key().await.context("get the key of the controller's database")? else {
         return Ok(String::new());
     };
-    let meta = discovery.document::<Option<ControllerMeta>>(CONTROLLER_SERVICE).read().await?;
-    let meta = meta.and_then(|meta| meta.value).context("no controller has named its database yet: try again")?;
+    let database =
+        owners::controller_database(discovery).await?.context("no controller has named its database yet: try again")?;
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    let (database, key) = (meta.database, key.expose());
+    let key = key.expose();
     anyhow::ensure!(is_plain(&database) && is_plain(key), "psql would not take the database's name {database:?}");
     Ok(format!(
         "--\n-- The key of the secrets in the controller's database\n--\n\n\\connect {database}\n\n\

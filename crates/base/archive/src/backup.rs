@@ -51,7 +51,7 @@ pub const DUMPS: [Dump; 3] = [
         member: "postgres.sql.gz",
         process: "postgres",
         command: "pg_dumpall --clean --if-exists | gzip",
-        env: &["PGHOST", "PGUSER", "PGPASSWORD"],
+        env: &["PGHOST", "PGUSER", "PGPASSWORD", "BACKUP_LOCK_TIMEOUT"],
     },
     Dump {
         app: "mariadb",
