@@ -6,6 +6,7 @@ use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
 use flynn_host_client::Client as HostClient;
 use flynn_types::host::ActiveJob;
 use flynn_types::id::{HostId, JobId};
+use flynn_types::platform::PLATFORM_APPS;
 use flynn_types::secret::Secret;
 use flynn_types::sirenia::ClusterState;
 use futures_util::future::join_all;
@@ -92,6 +93,23 @@ impl Cluster {
             }
         }
         Ok(view)
+    }
+
+    /// Returns the platform's process types that have no registered job, as `APP.TYPE`. A service that never existed belongs
+    /// to a component that the cluster's manifest left out.
+    pub(crate) async fn missing_processes(&self) -> Result<Vec<String>> {
+        let services = self.discoverd.services().await.map_err(|err| discovery_error("its services", err))?;
+        let mut missing = Vec::new();
+        for app in PLATFORM_APPS {
+            for process in app.processes {
+                if services.iter().any(|name| name == process.service)
+                    && self.instances(process.service).await?.is_empty()
+                {
+                    missing.push(format!("{}.{}", app.name, process.name));
+                }
+            }
+        }
+        Ok(missing)
     }
 
     /// Starts a copy of a job on its host; returns its id.

@@ -12,6 +12,8 @@ use crate::plan::missing;
 
 /// Covers starting the databases and then the controller.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long the scheduler gets to start the other components.
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The options of [`fix`].
@@ -23,7 +25,8 @@ pub struct Fix {
     pub dry_run: bool,
 }
 
-/// Restarts components until a controller is registered and a scheduler leads. Passes progress messages to `report`.
+/// Restarts components until a controller is registered and a scheduler leads, then waits for all others.
+/// Passes progress messages to `report`.
 ///
 /// # Errors
 /// Fails if too few hosts are reachable, no host has a job of a component, or the repair takes over five minutes.
@@ -48,7 +51,7 @@ pub async fn fix(cluster: &Cluster, options: Fix, mut report: impl FnMut(&str)) 
             )));
         }
         if view.controller && view.scheduler && missing.is_empty() {
-            return Ok(());
+            return wait_for_the_rest(cluster, options, report).await;
         }
         let waits = missing.is_empty();
         for (component, start) in
@@ -81,6 +84,32 @@ pub async fn fix(cluster: &Cluster, options: Fix, mut report: impl FnMut(&str)) 
                 "the cluster is unhealthy after {} s: still {status}",
                 REPAIR_TIMEOUT.as_secs()
             )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn wait_for_the_rest(cluster: &Cluster, options: Fix, mut report: impl FnMut(&str)) -> Result<()> {
+    let deadline = Instant::now() + SCHEDULER_TIMEOUT;
+    let mut reported = String::new();
+    loop {
+        let missing = cluster.missing_processes().await?.join(", ");
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if options.dry_run {
+            report(&format!("would wait for {missing}"));
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::Message(format!(
+                "the cluster is not repaired: no job of {missing} runs. flynn-host status and flynn-host ps -a show why"
+            )));
+        }
+
+        if missing != reported {
+            report(&format!("waiting for {missing}"));
+            reported = missing;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -2,6 +2,7 @@
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{Processes, Tags};
+use flynn_types::platform::{PLATFORM_APPS, PlatformProcess};
 
 use crate::commands::scale;
 use crate::context::Context;
@@ -10,15 +11,6 @@ use crate::{deploy, output};
 
 const MIN_HOSTS: usize = 3;
 const DATABASE: &str = "postgres";
-/// The numbers of jobs that a bootstrap with three hosts starts, where that is more than one.
-const REPLICATED: [(&str, &[(&str, i64)]); 6] = [
-    ("controller", &[("web", 2), ("worker", 2)]),
-    ("logaggregator", &[("app", 2)]),
-    ("status", &[("web", 2)]),
-    ("gitreceive", &[("app", 2)]),
-    ("tarreceive", &[("app", 2)]),
-    (DATABASE, &[("postgres", 3), ("web", 2)]),
-];
 /// The first copy of a large database takes long, and the scheduler cannot report its progress meanwhile.
 const PROGRESS_TIMEOUT_SECS: u64 = 3600;
 
@@ -35,17 +27,21 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         output::print_line("restarting the database, so that it accepts other peers")?;
         deploy::create(&controller, DATABASE, release).await?;
     }
-    for (app, counts) in REPLICATED {
-        scale_up(&controller, app, counts).await?;
+    for app in PLATFORM_APPS {
+        scale_up(&controller, app.name, app.processes).await?;
     }
     output::print_line("The cluster is replicated. `flynn-host status` shows when the database's peers have caught up.")
 }
 
-async fn scale_up(controller: &Client, app: &str, counts: &[(&str, i64)]) -> Result<(), Failure> {
+async fn scale_up(controller: &Client, app: &str, processes: &[PlatformProcess]) -> Result<(), Failure> {
     let Some(release) = controller.app_release(app).await? else { return Ok(()) };
     let current = controller.counts(app, &release.id).await?.unwrap_or_default().processes;
-    let lacking = counts.iter().filter(|(kind, count)| current.get(*kind).is_none_or(|now| now < count));
-    let lacking: Processes = lacking.map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
+    let mut lacking = Processes::new();
+    for process in processes.iter().filter(|process| process.replicas > 1) {
+        if current.get(process.name).is_none_or(|count| *count < process.replicas) {
+            lacking.insert(process.name.to_owned(), process.replicas);
+        }
+    }
     if lacking.is_empty() {
         return Ok(());
     }
@@ -70,9 +66,10 @@ mod tests {
             let counts = step["processes"].as_object().into_iter().flatten();
             counts.filter_map(move |(kind, count)| Some((app, kind.as_str(), count.as_i64().filter(|it| *it > 1)?)))
         });
-        let ours = super::REPLICATED
+        let ours = super::PLATFORM_APPS
             .iter()
-            .flat_map(|(app, counts)| counts.iter().map(move |(kind, count)| (*app, *kind, *count)));
+            .flat_map(|app| app.processes.iter().map(|process| (app.name, process.name, process.replicas)))
+            .filter(|(.., replicas)| *replicas > 1);
         assert_eq!(ours.collect::<BTreeSet<_>>(), expected.collect());
     }
 }

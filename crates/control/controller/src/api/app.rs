@@ -15,6 +15,7 @@ use super::route;
 use super::route::domain::MAX_LABEL_LEN;
 
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::auth::Identity;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, forbidden, invalid};
@@ -141,6 +142,7 @@ const FIELDS: [&str; 9] =
 
 async fn update(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path(reference): Path<String>,
     Extension(identity): Extension<Identity>,
     body: RawBody,
@@ -159,6 +161,7 @@ async fn update(
         if !identity.is_admin() && (changes(app_meta::SYSTEM) || changes(app_meta::CRITICAL)) {
             return Err(forbidden("changing the system app flags requires a cluster key"));
         }
+        guard.check_meta(change.sql(), &app, &input.meta).await?;
         app.meta = input.meta;
     }
     if has("deploy_timeout") {
@@ -171,18 +174,11 @@ async fn update(
     Ok(Json(app))
 }
 
-/// Enqueues the deletion for the worker. Critical apps need `?force=true`, because the cluster depends on them.
-async fn delete(
-    State(api): State<ApiState>,
-    Path(reference): Path<String>,
-    axum::extract::Query(query): axum::extract::Query<BTreeMap<String, String>>,
-) -> Result<()> {
+/// Enqueues the deletion for the worker.
+async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Path(reference): Path<String>) -> Result<()> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &reference).await?;
-    // Not `is_system`: databases that providers create are system apps too, and are deleted routinely.
-    if app.is_critical() && query.get("force").is_none_or(|force| force != "true") {
-        return Err(invalid("", format!("{} is part of the cluster: delete it with ?force=true", app.name)));
-    }
+    guard.check_deletion(change.sql(), &app).await?;
     change.enqueue("app_deletion", &app).await?;
     change.commit().await
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::release::{make_current, of_app};
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
 use crate::input::{Input, ReleaseRef};
@@ -40,12 +41,14 @@ async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Jso
 
 async fn create(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path(app): Path<String>,
     Input(ReleaseRef { id, .. }): Input<ReleaseRef>,
 ) -> Result<Json<Deployment>> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
+    guard.check_release(change.sql(), &app, &release).await?;
     let (old, deployment) = snapshot(&mut change, &app, &release).await?;
     let nothing_runs = deployment.processes.values().sum::<i64>() == 0;
     let status = if nothing_runs { DeploymentStatus::Complete } else { DeploymentStatus::Pending };

@@ -110,3 +110,4 @@ typed_handler!(A);
 typed_handler!(A, B);
 typed_handler!(A, B, C);
 typed_handler!(A, B, C, D);
+typed_handler!(A, B, C, D, E);

@@ -16,6 +16,7 @@ use flynn_types::controller::{
 };
 
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
@@ -90,6 +91,7 @@ async fn lock_app_with_release(change: &mut Change, app: &str, release: &str) ->
 
 async fn set(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path((app, release)): Path<(String, String)>,
     Input(formation): Input<Formation>,
 ) -> Result<Json<Formation>> {
@@ -106,15 +108,25 @@ async fn set(
     let update =
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
     scale::check(&api.config, &update, &release, "processes")?;
+    guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
     scale::apply(&mut change, &app, &release, update).await?;
     let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
     stored.map(|stored| Json(stored.formation)).ok_or(Error::NotFound)
 }
 
-async fn delete(State(api): State<ApiState>, Path((app, release)): Path<(String, String)>) -> Result<()> {
+async fn delete(
+    State(api): State<ApiState>,
+    guard: PlatformGuard,
+    Path((app, release)): Path<(String, String)>,
+) -> Result<()> {
     let mut change = api.change().await?;
     let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
+    let stopped = Formation {
+        processes: release.processes.keys().map(|kind| (kind.clone(), 0)).collect(),
+        ..Formation::default()
+    };
+    guard.check_scale(&api, change.sql(), &app, &release, &stopped).await?;
     if !scale_to_zero(&mut change, &app, &release).await? {
         return Err(Error::NotFound);
     }
@@ -123,6 +135,7 @@ async fn delete(State(api): State<ApiState>, Path((app, release)): Path<(String,
 
 async fn put_request(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path((app, release)): Path<(String, String)>,
     Input(ScaleRequestEvent { request, error }): Input<ScaleRequestEvent>,
 ) -> Result<Json<ScaleRequest>> {
@@ -136,6 +149,7 @@ async fn put_request(
             return Err(invalid("", "scale request must have either processes or tags set"));
         }
         scale::check(&api.config, &update, &release, "new_processes")?;
+        guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
         scale::apply(&mut change, &app, &release, update).await?
     } else {
         scale::finish(&mut change, &app, &release, &request).await?

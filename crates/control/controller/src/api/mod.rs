@@ -18,6 +18,7 @@ mod log;
 mod managed_certificate;
 mod network;
 mod openapi;
+mod platform_guard;
 mod release;
 mod resource;
 mod route;

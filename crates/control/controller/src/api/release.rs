@@ -17,6 +17,7 @@ use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::{Input, ReleaseRef};
@@ -149,12 +150,14 @@ async fn current(State(api): State<ApiState>, Path(app): Path<String>) -> Result
 
 async fn set_current(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path(app): Path<String>,
     Input(ReleaseRef { id, deployment }): Input<ReleaseRef>,
 ) -> Result<Json<Release>> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
+    guard.check_release(change.sql(), &app, &release).await?;
     if let Some(deployment) = deployment.filter(|id| !id.is_empty()) {
         let id = DeploymentUuid::parse(&deployment).map_err(|_| invalid("deployment", "must be a UUID"))?;
         // Cancelling locks the app too, so it cannot race with this check.

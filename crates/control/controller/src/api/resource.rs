@@ -11,6 +11,7 @@ use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
@@ -176,11 +177,17 @@ async fn attach(State(api): State<ApiState>, Path((provider, id, app)): Link) ->
 }
 
 /// Other resources of the app, and other apps of the resource, stay linked.
-async fn detach(State(api): State<ApiState>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
+async fn detach(
+    State(api): State<ApiState>,
+    guard: PlatformGuard,
+    Path((provider, id, app)): Link,
+) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
     let app = store::app::get(change.sql(), &app).await?;
+    let resource = store::resource::get(change.sql(), id).await?;
+    guard.check_resource_removal(change.sql(), &app, &resource).await?;
     if !store::resource::detach(change.sql(), id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }

@@ -13,6 +13,7 @@ use flynn_types::router::{Route, RouteKind};
 
 use super::managed_certificate;
 use crate::api::endpoints::Endpoints;
+use crate::api::platform_guard::PlatformGuard;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result};
 use crate::input::RawBody;
@@ -125,6 +126,7 @@ pub(super) fn event(kind: EventType, route: &Route) -> NewEvent {
 /// Replaces a route. Absent fields are reset, except for certificates and `drain_backends`.
 async fn update(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path((app, kind, id)): Reference,
     mut body: RawBody,
 ) -> Result<Json<Route>> {
@@ -138,6 +140,9 @@ async fn update(
     // The Unicode form (`bücher.example`) names the same domain.
     if old.domain != input.domain && domain::canonical(&input.domain).as_ref() != Ok(&old.domain) {
         return Err(Error::NotFound);
+    }
+    if input.service != old.service {
+        guard.check_route_removal(change.sql(), &app, &old).await?;
     }
     // Sending back a route as it was read must not turn the managed certificate into the route's own.
     let automatic = managed_certificate::presented(change.sql(), &old).await?;
@@ -191,11 +196,12 @@ async fn update(
     Ok(Json(changed))
 }
 
-async fn delete(State(api): State<ApiState>, Path((app, kind, id)): Reference) -> Result<()> {
+async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Path((app, kind, id)): Reference) -> Result<()> {
     let mut change = api.change().await?;
     let app = store::app::get(change.sql(), &app).await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), &app, &kind, &id).await?;
+    guard.check_route_removal(change.sql(), &app, &route).await?;
     if store::route::has_dependents(change.sql(), &route).await? {
         return Err(crate::error::invalid("", "Route has dependent routes"));
     }

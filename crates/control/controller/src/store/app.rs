@@ -98,3 +98,9 @@ pub(crate) async fn next_name_id(sql: &mut PgConnection) -> Result<u32> {
     let next: i64 = sqlx::query_scalar("SELECT nextval('name_ids')").fetch_one(sql).await?;
     Ok(u32::try_from(next & 0xffff_ffff).expect("it has 32 bits"))
 }
+
+/// Whether the worker has been asked to delete the app.
+pub(crate) async fn is_being_deleted(sql: &mut PgConnection, id: AppUuid) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT FROM que_jobs WHERE job_class = 'app_deletion' AND args->>'id' = $1::text)";
+    Ok(sqlx::query_scalar(query).bind(id).fetch_one(sql).await?)
+}

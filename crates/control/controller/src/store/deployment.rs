@@ -81,3 +81,9 @@ pub(crate) async fn is_in_progress(sql: &mut PgConnection, id: DeploymentUuid, a
     );
     Ok(found.bind(id).bind(app_id).fetch_optional(sql).await?.is_some())
 }
+
+/// Whether a deployment of the app is running or being rolled back.
+pub(crate) async fn has_unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT FROM deployments WHERE app_id = $1 AND finished_at IS NULL)";
+    Ok(sqlx::query_scalar(query).bind(app_id).fetch_one(sql).await?)
+}

@@ -1,7 +1,7 @@
 //! A change of a formation is a request that the scheduler fulfils.
 
 use flynn_types::controller::{
-    App, EventType, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
+    App, EventType, Formation, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };
 
 use crate::config::Config;
@@ -13,6 +13,16 @@ use crate::store::{self, HasUuid as _};
 pub(super) struct FormationUpdate {
     pub(super) processes: Option<Processes>,
     pub(super) tags: Option<Tags>,
+}
+
+impl FormationUpdate {
+    pub(super) fn as_formation(&self) -> Formation {
+        Formation {
+            processes: self.processes.clone().unwrap_or_default(),
+            tags: self.tags.clone().unwrap_or_default(),
+            ..Formation::default()
+        }
+    }
 }
 
 /// Fails if a process type is not in the release, a count is out of range, or a tag has no name.

@@ -15,6 +15,7 @@ use tracing::{error, warn};
 use uuid::Uuid;
 
 use super::{apps, config, emit, store as store_resource};
+use crate::api::platform_guard::PlatformGuard;
 use crate::error::{Error, Result};
 use crate::input::Input;
 use crate::state::ApiState;
@@ -99,11 +100,18 @@ async fn delete_at_provider(provider: &Provider, external_id: &str) -> Result<()
 
 pub(super) async fn deprovision(
     State(api): State<ApiState>,
+    guard: PlatformGuard,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<Resource>> {
     let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
     let resource = store::resource::get(&mut sql, store::parse_uuid(&id)?).await?;
+    for app in &resource.apps {
+        match store::app::get(&mut sql, app).await {
+            Err(Error::NotFound) => {}
+            app => guard.check_resource_removal(&mut sql, &app?, &resource).await?,
+        }
+    }
     drop(sql);
     if resource.provider_id != provider.id {
         return Err(Error::NotFound);
