@@ -285,7 +285,7 @@ async fn start_discoverd(
     config.admission = Some(membership.clone());
     let host = Arc::clone(host);
     config.trust = Trust::new(move |client| match host.caller(client) {
-        // Discovery starts before the network, without which the host knows only its own jobs.
+        // A new host learns the cluster's network only with its first lease.
         Caller::Host if membership.is_container(client) => Caller::Component(Component::Other),
         caller => caller,
     });
@@ -298,6 +298,7 @@ async fn start_discoverd(
 
 fn host_config(settings: &Settings) -> HostConfig {
     HostConfig {
+        container_network: settings.network,
         id: settings.id.clone(),
         external_ip: settings.external_ip.into(),
         listen_ip: settings.options.listen_ip.clone(),

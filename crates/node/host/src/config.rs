@@ -10,6 +10,8 @@ use flynn_types::secret::Secret;
 /// The host's configuration, from the daemon's flags.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
+    /// The network of all hosts' containers, as far as it is known before this host's part of it is up.
+    pub container_network: flynn_network::Ipv4Net,
     pub id: HostId,
     /// Address under which others reach this host.
     pub external_ip: IpAddr,

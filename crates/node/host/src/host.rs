@@ -155,6 +155,8 @@ impl Host {
         }
         match (ip, &*self.runner.network.borrow()) {
             (IpAddr::V4(ip), Some(network)) if network.is_for_containers(ip) => Caller::Component(Component::Other),
+            // A daemon that is still starting must not take a container for a host.
+            (IpAddr::V4(ip), None) if self.config.container_network.contains(ip) => Caller::Component(Component::Other),
             _ => Caller::Host,
         }
     }

@@ -236,3 +236,15 @@ async fn a_job_outlives_its_daemon_with_process_output_and_exit() {
     fixture.assert_no_leftovers();
     host.detach().await;
 }
+
+#[tokio::test]
+async fn a_host_whose_network_is_not_up_yet_does_not_trust_unknown_containers() {
+    let fixture = Fixture::new();
+    let host = fixture.host().await;
+
+    for (address, controls_hosts) in [([10, 213, 7, 9], false), ([10, 0, 0, 2], true)] {
+        let caller = host.host.caller(address.into());
+        assert_eq!(flynn_identity::Allow::HOST_CONTROLLERS.admits(&caller), controls_hosts, "{address:?}");
+    }
+    host.detach().await;
+}

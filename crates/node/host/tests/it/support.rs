@@ -176,6 +176,7 @@ impl TestHost {
             discoverd: discoverd.subscribe(),
         };
         let config = HostConfig {
+            container_network: "10.213.0.0/16".parse().unwrap(),
             id,
             external_ip: [127, 0, 0, 1].into(),
             listen_ip: String::new(),
