@@ -133,6 +133,8 @@ impl Node {
         for listener in sockets.http {
             serve(listener, api.clone(), &stop)?;
         }
+        let pruning = flynn_update::prune_releases(cluster.clone(), store.clone(), settings.id.to_string());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(pruning));
         let members = discoverd.clone();
         let updates = flynn_update::drive(cluster, store, settings.id.to_string(), move || members.hosts());
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));

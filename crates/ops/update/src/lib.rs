@@ -17,11 +17,13 @@ mod cluster;
 mod driver;
 mod leadership;
 mod plan;
+mod prune;
 mod state;
 mod store;
 
 pub use cluster::{Cluster, ClusterError};
 pub use driver::drive;
 pub use leadership::Leadership;
+pub use prune::prune_releases;
 pub use state::{SERVICE, State, Update};
 pub use store::{HostReleases, Progress, Store};

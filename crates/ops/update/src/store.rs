@@ -3,6 +3,8 @@
 //! `repository/` mirrors the parts of the TUF repository that were downloaded, for this host and the others. `layers/`
 //! and `VERSION/` have hard links to its files, and `VERSION/images/` the artifacts that point to these layers.
 
+mod removal;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
