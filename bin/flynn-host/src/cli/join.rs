@@ -35,13 +35,14 @@ impl AllowJoin {
             } else {
                 ensure!(allow_list::is_private(*network), "{network} is not private: use flynn-host join-token");
                 policy.join_networks.insert(*network);
+                policy.confirmed_networks.insert(*network);
             }
         }
         if !self.networks.is_empty() {
             document.compare_and_set(index, policy.clone()).await.context("change the list")?;
         }
         if !policy.has_secret {
-            warn("The cluster has no secret yet. Until it has, every machine that reaches port 1111 may join.");
+            warn(&policy.describe());
         }
         let lines: String = policy.join_networks.iter().map(|network| format!("{network}\n")).collect();
         print(if lines.is_empty() { "No network is listed.\n" } else { &lines });

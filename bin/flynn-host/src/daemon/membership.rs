@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use flynn_discoverd::Discoverd;
 use flynn_discoverd_client::Client;
-use flynn_membership::{Config, Membership};
+use flynn_membership::{Config, Membership, Policy};
 use flynn_network::Ipv4Net;
 use flynn_release::Stamp;
 
@@ -40,10 +40,13 @@ pub(super) async fn run(membership: Arc<Membership>, discoverd: Discoverd, clien
     membership.run(&discoverd, &client, has_update_ended).await;
 }
 
-/// Returns the smallest private network around an address. Some clouds give an interface a /32, and a route to its network.
+/// Returns the smallest private network around an address, unless strangers may be in it.
+/// Some clouds give an interface a /32, and a route to its network.
 fn private_subnet(address: Ipv4Addr, routes: impl Iterator<Item = Ipv4Net>) -> Option<Ipv4Net> {
     let around = routes.filter(|route| route.contains(address) && route.prefix_len() < 32);
-    around.filter(|route| allow_list::is_private(*route)).max_by_key(|route| route.prefix_len())
+    around
+        .filter(|route| allow_list::is_private(*route) && !Policy::may_be_shared(*route))
+        .max_by_key(|route| route.prefix_len())
 }
 
 #[cfg(test)]
@@ -52,7 +55,9 @@ mod tests {
     fn hosts_join_by_themselves_only_from_a_private_subnet() {
         for (address, routes, expected) in [
             ("10.0.1.5", "0.0.0.0/0 10.0.0.0/8 10.0.1.0/24", Some("10.0.1.0/24")),
-            ("10.0.1.5", "0.0.0.0/0 10.0.1.5/32 10.0.0.0/16", Some("10.0.0.0/16")),
+            ("10.0.1.5", "0.0.0.0/0 10.0.1.5/32 10.0.0.0/20", Some("10.0.0.0/20")),
+            ("10.0.1.5", "0.0.0.0/0 10.0.0.0/19", None),
+            ("192.168.140.5", "0.0.0.0/0 192.168.128.0/17", None),
             ("10.0.1.5", "0.0.0.0/0 0.0.0.0/1 10.0.0.0/7", None),
             ("203.0.113.5", "0.0.0.0/0 203.0.113.0/24 10.0.0.0/16", None),
         ] {

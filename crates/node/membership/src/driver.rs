@@ -11,16 +11,15 @@ use std::time::Duration;
 
 use flynn_discoverd::{Discoverd, RegistryHandle};
 use flynn_discoverd_client::{Client, Registration};
-use flynn_network::{Ipv4Net, Leases};
+use flynn_network::Leases;
 use flynn_types::discoverd::{Instance, MEMBERSHIP_SERVICE};
 use flynn_types::error::with_causes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error};
 
 use crate::membership::now;
-use crate::{Membership, storage};
+use crate::{Membership, Policy, storage};
 
 /// A tick reads only memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,24 +31,6 @@ const SWITCH_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Lets all hosts read who creates the secret, before that host stops answering in clear text.
 const SWITCH_DELAY: Duration = Duration::from_millis(500);
 const LEASE_SERVICE: &str = "flannel";
-
-/// The metadata of [`MEMBERSHIP_SERVICE`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Policy {
-    /// Once set, no host creates another secret.
-    pub has_secret: bool,
-    /// The id of the host that creates the secret of an existing cluster.
-    pub creator: Option<String>,
-    /// The networks from which hosts join without a token.
-    pub join_networks: BTreeSet<Ipv4Net>,
-}
-
-impl Policy {
-    fn announces_secret(&self) -> bool {
-        self.has_secret || self.creator.is_some()
-    }
-}
 
 /// Returns a document of the local registry with its index, or the default and 0.
 fn read<T: DeserializeOwned + Default>(registry: &RegistryHandle, service: &str) -> (T, u64) {

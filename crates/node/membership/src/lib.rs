@@ -18,12 +18,13 @@ mod client;
 mod driver;
 mod join;
 mod membership;
+mod policy;
 mod secret;
 mod state;
 mod storage;
 
 pub use client::{connect_as_stranger, hosts_of};
-pub use driver::Policy;
 pub use membership::{Config, Membership, MembershipError};
+pub use policy::Policy;
 pub use secret::{InvalidToken, JoinToken};
 pub use storage::{FILES, has_secret};

@@ -61,7 +61,14 @@ pub async fn bootstrap(
         Some(backup) => backup.prepare_restore(&mut runner.state, &mut manifest.steps)?,
         None => backup::refuse_unfinished_restore(&runner.state)?,
     }
-    for step in manifest.steps {
+    let mut steps = manifest.steps.into_iter().peekable();
+    while let Some(step) = steps.next() {
+        // Before the last step, because scripts take the last line of the output for the client's command.
+        if steps.peek().is_none()
+            && let Ok(policy) = flynn_membership::Policy::read(&runner.cluster.discoverd).await
+        {
+            runner.report.plain(&policy.describe());
+        }
         runner.run_step(&step).await.inspect_err(|err| runner.report.error(&step, &error_chain(err)))?;
     }
     Ok(())
