@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_lifecycle::Outcome as DrainOutcome;
 
@@ -32,7 +32,8 @@ impl Drain {
             return Ok(ExitCode::SUCCESS);
         }
         let cluster = cluster.lifecycle();
-        if let Some(handover) = cluster.begin_drain(id, "flynn-host drain").await? {
+        let begun = cluster.begin_drain(id, "flynn-host drain").await;
+        if let Some(handover) = begun.with_context(|| format!("the drain of {id} was not started"))? {
             print(&format!("{handover}\n"));
         }
         // The result of an earlier drain must not count.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use flynn_lifecycle::Removal;
 use flynn_types::roster::Absence;
 
 use super::cluster::{Cluster, confirm};
@@ -27,6 +28,19 @@ pub(super) struct Remove {
 }
 
 impl Remove {
+    fn check(&self, removal: &Removal) -> anyhow::Result<()> {
+        let id = &self.host;
+        ensure!(removal.remaining_hosts > 0, "{id} is the last host");
+        if let Some(shortage) = &removal.shortage {
+            bail!("{id} cannot be removed, because {shortage}");
+        }
+        if let Some(obstacle) = &removal.obstacle {
+            bail!("{id} is running, and cannot be removed yet ({obstacle}): type flynn-host drain {id}");
+        }
+        ensure!(removal.is_running || self.force, "{id} is down: start and drain it, or add --force");
+        Ok(())
+    }
+
     pub(super) async fn run(self) -> Outcome {
         let (id, hosts) = (&self.host, Cluster::connect()?);
         let cluster = hosts.lifecycle();
@@ -36,13 +50,12 @@ impl Remove {
             absences.absent.contains_key(id) || is_registered().await?,
             "unknown host {id:?}: see flynn-host status"
         );
-        let removal = cluster.removal(id).await.context("nothing was changed, because the cluster does not respond")?;
+        let removal = cluster
+            .removal(id)
+            .await
+            .context("nothing was changed, because the cluster does not respond; see flynn-host status")?;
         if !absences.is_removed(id) {
-            if let Some(obstacle) = &removal.obstacle {
-                bail!("{id} is running, and cannot be removed yet ({obstacle}): type flynn-host drain {id}");
-            }
-            ensure!(removal.is_running || self.force, "{id} is down: start and drain it, or add --force");
-            ensure!(removal.remaining_hosts > 0, "{id} is the last host");
+            self.check(&removal)?;
             let files = cluster.single_copies(id).await.context("ask the blob store")?.remove(id);
             let files = files.map(|count| format!("{count} files of the blob store, unless its disk comes back"));
             let losses: String = removal.losses.iter().chain(&files).map(|loss| format!("  {loss}\n")).collect();
@@ -52,7 +65,16 @@ impl Remove {
                     confirm(&format!("Remove {id}?"))?;
                 }
             }
-            cluster.change_roster(|roster| roster.absences.absent.extend([(id.clone(), Absence::Removing)])).await?;
+
+            // Another command may have taken a host away while the operator was reading.
+            let begin = async {
+                self.check(&cluster.removal(id).await?)?;
+                cluster
+                    .change_roster(|roster| roster.absences.absent.extend([(id.clone(), Absence::Removing)]))
+                    .await?;
+                anyhow::Ok(())
+            };
+            cluster.exclusively(begin).await??;
         }
         print(&format!("removing {id}\n"));
         while cluster.roster().await?.absences.absent.get(id) == Some(&Absence::Removing) || is_registered().await? {

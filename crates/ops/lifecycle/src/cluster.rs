@@ -21,6 +21,8 @@ use crate::{Removal, Roster, plan};
 
 pub(crate) const HOSTS: &str = "flynn-host";
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than the handover of a database, with which a drain begins.
+const TURN_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A client of a whole cluster.
 #[derive(Clone, Debug)]
@@ -40,6 +42,9 @@ pub enum LifecycleError {
     Request(#[from] ClientError),
     #[error(transparent)]
     Peer(#[from] flynn_sirenia_client::PeerError),
+    /// A check has found that the change could not finish.
+    #[error("{0}")]
+    Refused(String),
     #[error("{0}")]
     Other(String),
 }
@@ -67,6 +72,39 @@ impl Cluster {
             (after != before).then_some(after)
         };
         Ok(self.document().update(changed).await?.map(|revision| revision.index))
+    }
+
+    /// Returns why a drain of this host could not finish.
+    async fn drain_obstacle(&self, id: &str) -> Result<Option<String>, LifecycleError> {
+        let mut view = self.observe().await?;
+        let host = view.hosts.get_mut(id).ok_or_else(|| LifecycleError::Other(format!("{id} does not respond")))?;
+        host.jobs = self.host(id).await?.jobs(true).await?.values().map(job).collect();
+        Ok(plan::drain_obstacle(&view, id))
+    }
+
+    /// Runs a check and its change while no other command does. Each of two drains could otherwise count on the other's host.
+    ///
+    /// Commands queue up as instances of a service, whose oldest instance leads. That of a killed command expires.
+    pub async fn exclusively<T>(&self, work: impl Future<Output = T>) -> Result<T, LifecycleError> {
+        // Nothing connects to this address. It only makes the instance's id unique.
+        let [a, b, c, port, ..] = uuid::Uuid::new_v4().into_bytes();
+        let ticket = Instance::new("tcp", &format!("127.{a}.{b}.{c}:{}", u16::from(port) + 1), BTreeMap::new());
+        let registration = self.discoverd.register(roster::SERVICE, ticket.clone());
+
+        let mut queue = self.discoverd.watch(roster::SERVICE);
+        let turn = async {
+            while queue.view().leader.as_ref().is_none_or(|leader| leader.id != ticket.id) {
+                queue.next().await;
+            }
+        };
+        let result = match tokio::time::timeout(TURN_TIMEOUT, turn).await {
+            Ok(()) => Ok(work.await),
+            Err(_) => Err(LifecycleError::Other(
+                "nothing was changed: another command is changing the hosts, or they have no majority".to_owned(),
+            )),
+        };
+        registration.deregister().await;
+        result
     }
 
     /// Returns the consequences of removing a host now.
@@ -97,9 +135,20 @@ impl Cluster {
         Ok(database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()).cloned())
     }
 
+    /// Marks a host as draining, unless that drain could not finish. Returns a description of the database's handover.
+    pub async fn begin_drain(&self, id: &str, reason: &str) -> Result<Option<String>, LifecycleError> {
+        self.exclusively(async {
+            match self.drain_obstacle(id).await? {
+                Some(obstacle) => Err(LifecycleError::Refused(obstacle)),
+                None => self.mark_draining(id, reason).await,
+            }
+        })
+        .await?
+    }
+
     /// Marks a host as draining. Its database peer hands over before that: the scheduler then replaces all jobs at once,
     /// which would make the pause of writes twice as long. Returns a description of the handover, if there was one.
-    pub async fn begin_drain(&self, id: &str, reason: &str) -> Result<Option<String>, LifecycleError> {
+    async fn mark_draining(&self, id: &str, reason: &str) -> Result<Option<String>, LifecycleError> {
         let host = self.host(id).await?;
         let handover = async {
             // With several drains, the plan decides whether enough peers remain.

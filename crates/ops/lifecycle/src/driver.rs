@@ -87,8 +87,13 @@ impl Driver {
     async fn run(&mut self) {
         let (mut hosts, mut revisions) = (self.cluster.discoverd.watch(HOSTS), self.cluster.document().watch());
         let mut passes_at_rest = 0;
+        let mut has_failed = false;
         loop {
-            let delay = self.pass().await.unwrap_or_else(|err| {
+            // Only the hosts themselves show that one has returned without its volumes.
+            let asks_hosts = [1, SETTLE_PASSES - 1].contains(&passes_at_rest) || has_failed;
+            let result = self.pass(asks_hosts).await;
+            has_failed = result.is_err();
+            let delay = result.unwrap_or_else(|err| {
                 debug!(err = with_causes(&err), "cannot look after the hosts now");
                 Some(RETRY_DELAY)
             });
@@ -115,9 +120,9 @@ impl Driver {
     }
 
     /// Carries out at most one action. Returns the delay until the next pass, or `None` if nothing is under way.
-    async fn pass(&mut self) -> Result<Option<Duration>, LifecycleError> {
+    async fn pass(&mut self, asks_hosts: bool) -> Result<Option<Duration>, LifecycleError> {
         let cluster = self.cluster.clone();
-        if cluster.is_at_rest().await? {
+        if !asks_hosts && cluster.is_at_rest().await? {
             return Ok(None);
         }
         let view = cluster.observe().await?;

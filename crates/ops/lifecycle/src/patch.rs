@@ -72,7 +72,10 @@ impl Cluster {
         }
         let draining = (Phase::Drain, format!("draining {host}"));
         let Some(step) = plan::drain(view, host) else {
-            return Ok(self.begin_drain(host, "patch").await?.map_or(draining, |handover| (Phase::Drain, handover)));
+            return match self.begin_drain(host, "patch").await {
+                Err(LifecycleError::Refused(obstacle)) => Ok(patch.fail(host, &obstacle)),
+                begun => Ok(begun?.map_or(draining, |handover| (Phase::Drain, handover))),
+            };
         };
         let Progress { text, outcome } = step.progress;
         Ok(match outcome {

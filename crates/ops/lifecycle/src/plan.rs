@@ -12,7 +12,7 @@ use flynn_types::sirenia::Role;
 pub(crate) use moves::{Move, abandoned_copy};
 
 use crate::database::{Database, Peer};
-use crate::view::{Job, Process, View};
+use crate::view::{Host, Job, Process, View};
 use crate::{Outcome, Progress};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,6 +58,8 @@ pub struct Removal {
     pub is_running: bool,
     /// Why a running host cannot be removed yet.
     pub obstacle: Option<String>,
+    /// Why the other hosts cannot do without this one.
+    pub shortage: Option<String>,
     /// The volumes whose data no other host has.
     pub losses: Vec<String>,
     /// The other hosts that respond.
@@ -107,6 +109,52 @@ pub(crate) fn drain(view: &View, id: &str) -> Option<Step> {
             .map(|database| format!("; its {} peer stays as an async, because all hosts have one", database.service));
         Step::end(Outcome::Done, format!("{id} is drained{}", notes.collect::<String>()))
     }))
+}
+
+/// Returns why a drain of this host could not finish, before it has begun. The view must list the host's jobs.
+pub(crate) fn drain_obstacle(view: &View, id: &str) -> Option<String> {
+    let mut view = view.clone();
+    let host = view.hosts.get_mut(id)?;
+    host.is_draining = true;
+    host.takes_jobs = false;
+
+    for (database, process) in databases(&view) {
+        let service = &database.service;
+        if database.peer_on(id).is_none() {
+            continue;
+        }
+        if database.is_singleton {
+            return Some(format!("{service} has no other peer: type flynn cluster scale-out first"));
+        }
+
+        // A host that takes no jobs keeps its peer, but gets no new one.
+        let open_hosts: Vec<_> = view.hosts_for(Some(process)).collect();
+        let other_peers = database.peers.iter().filter(|peer| !open_hosts.contains(&peer.host.as_str())).count();
+        if open_hosts.len() < 2 || open_hosts.len() + other_peers < process.count {
+            return Some(format!(
+                "{service} needs two peers on other hosts that take jobs: {}",
+                way_to_more_hosts(&view, id)
+            ));
+        }
+    }
+
+    // Drains that are still under way must not lose their last target either.
+    for (draining, host) in view.hosts.iter().filter(|(_, host)| host.is_draining) {
+        let step = host.jobs.iter().find_map(|job| check_room(&view, job)).or_else(|| moves::begin(&view, draining));
+        if let Some(step) = step.filter(|step| step.progress.outcome == Outcome::Blocked) {
+            return Some(format!("{}: {}", step.progress.text, way_to_more_hosts(&view, id)));
+        }
+    }
+    None
+}
+
+fn way_to_more_hosts(view: &View, leaving: &str) -> String {
+    let is_drained =
+        |(id, host): &(&String, &Host)| host.is_draining && *id != leaving && !view.roster.absences.is_removed(id);
+    match view.hosts.iter().find(is_drained) {
+        Some((drained, _)) => format!("add a host, or type flynn-host drain --undo {drained}"),
+        None => "add or start a host".to_owned(),
+    }
 }
 
 fn databases(view: &View) -> impl Iterator<Item = (&Database, &Process)> {
@@ -198,8 +246,12 @@ pub(crate) fn replace_gone(view: &View) -> Option<Step> {
         volumes.next().filter(|_| can_replace_missing_peer(view, database, process))
     });
     let is_peers = |volume: &Volume| databases(view).any(|(_, process)| is_of(volume, process));
-    let volume =
-        of_peer.or_else(|| view.live_volumes().find(|it| absences.is_removed(&it.host_id) && !is_peers(it)))?;
+    // The job of an omni type can run nowhere else, so it starts afresh on a host that has returned with an empty disk.
+    let is_replaceable = |volume: &&Volume| {
+        let is_wiped = view.hosts.get(&volume.host_id).is_some_and(|host| !host.has_volume(&volume.id));
+        (absences.is_removed(&volume.host_id) || is_wiped && !view.is_only_copy(volume)) && !is_peers(volume)
+    };
+    let volume = of_peer.or_else(|| view.live_volumes().find(is_replaceable))?;
     let name = view.name(&volume.app_id, &volume.job_type);
     Some(Step::decommission(format!("giving up the volume of {name} on {}", volume.host_id), volume))
 }
@@ -214,10 +266,25 @@ pub(crate) fn removal(view: &View, id: &str) -> Removal {
     let describe = |volume: &Volume| {
         format!("the volume {} of {} ({})", volume.path, view.name(&volume.app_id, &volume.job_type), volume.id)
     };
+    let remaining_hosts =
+        view.hosts.keys().filter(|host| *host != id && !view.roster.absences.is_removed(host)).count();
     Removal {
         is_running,
         obstacle,
+        shortage: shortage(view, id, remaining_hosts),
         losses: lost.map(describe).collect(),
-        remaining_hosts: view.hosts.len() - usize::from(is_running),
+        remaining_hosts,
     }
+}
+
+fn shortage(view: &View, id: &str, remaining_hosts: usize) -> Option<String> {
+    let open_hosts = view.hosts_for(None).filter(|host| *host != id).count();
+    let is_replicated = view.databases.iter().any(|database| !database.is_singleton);
+    let needed = if is_replicated { 2 } else { remaining_hosts.clamp(1, 2) };
+    (open_hosts < needed).then(|| {
+        format!(
+            "its data needs {needed} other hosts that take jobs, and there are {open_hosts}: {}",
+            way_to_more_hosts(view, id)
+        )
+    })
 }

@@ -158,3 +158,37 @@ fn silence_costs_a_database_its_volume_but_only_a_removal_costs_an_app_one() {
     assert_eq!(next(Absence::Lost, true).unwrap(), "giving up the volume of pg.peer on a");
     assert_eq!(next(Absence::Removed, false).unwrap(), "giving up the volume of box.web on a");
 }
+
+#[test]
+fn a_second_host_of_three_can_be_neither_drained_nor_removed() {
+    let mut view = cluster(&["a", "b", "c"]);
+    assert_eq!(drain_obstacle(&view, "a"), None);
+    assert!(drain_obstacle(&view, "b").unwrap().ends_with("flynn-host drain --undo a"));
+    assert_eq!(drain_obstacle(&cluster(&["a", "b", "c", "d"]), "b"), None);
+
+    assert_eq!(removal(&view, "a").shortage, None);
+    view.hosts.remove("b");
+    assert!(removal(&view, "b").shortage.unwrap().ends_with("flynn-host drain --undo a"));
+}
+
+#[test]
+fn a_host_is_not_drained_if_only_it_has_the_tag_of_a_job() {
+    let mut view = with_box();
+    set_draining(&mut view, "a", false);
+    view.processes[1].tags.insert("ssd".into(), "true".into());
+    host(&mut view, "a").tags.insert("ssd".into(), "true".into());
+    assert!(drain_obstacle(&view, "a").unwrap().starts_with("no other host can take box.web"));
+}
+
+#[test]
+fn a_host_with_an_empty_disk_gets_new_volumes_only_for_data_that_others_have() {
+    let mut view = with_box();
+    host(&mut view, "a").volumes.retain(|volume| volume.id != "data");
+    assert_eq!(replace_gone(&view), None);
+
+    view.processes[1].is_omni = true;
+    assert_eq!(
+        replace_gone(&view).unwrap().action,
+        Some(Action::Decommission { app: "box".into(), volume: "data".into() })
+    );
+}
