@@ -14,7 +14,7 @@ use crate::LifecycleError;
 pub(crate) const POSTGRES: &str = "postgres";
 /// A primary, its sync, and one peer to replace either.
 const MIN_PEERS: usize = 3;
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 /// After this long, a peer that has left exits by itself.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,6 +35,8 @@ pub(crate) struct Peer {
     pub(crate) role: Role,
     /// A primary takes writes. A standby has caught up, according to its upstream.
     pub(crate) is_ready: bool,
+    /// It did not report in time, so neither its state nor that of its downstream is known.
+    pub(crate) is_silent: bool,
     /// The end of its log in bytes.
     pub(crate) position: Option<u64>,
     pub(crate) instance: Instance,
@@ -51,33 +53,40 @@ impl Database {
             (Role::Sync, state.sync.as_slice()),
             (Role::Async, &state.asyncs),
         ];
-        let members = roles.into_iter().flat_map(|(role, members)| members.iter().map(move |member| (role, member)));
-        // The older one of a peer's two instances belongs to a job that has exited.
-        let registered =
-            |member: &Instance| instances.iter().filter(|it| key.same(it, member)).max_by_key(|it| it.index);
-        let chain: Vec<_> = members.filter_map(|(role, member)| Some((role, registered(member)?.clone()))).collect();
-        let infos = join_all(chain.iter().map(|(_, instance)| info(instance))).await;
-        let peer = |((role, instance), info): ((Role, Instance), &DatabaseInfo)| {
-            let job = instance.meta.get("FLYNN_JOB_ID").cloned().unwrap_or_default();
-            let mut synced = infos.iter().filter_map(|upstream| upstream.synced_downstream.as_ref());
-            Peer {
-                host: job.split('-').next().unwrap_or_default().to_owned(),
-                job,
-                role,
-                is_ready: if role == Role::Primary {
-                    info.read_write
-                } else {
-                    info.running && synced.any(|it| key.same(it, &instance))
-                },
-                position: parse_position(&info.xlog),
-                instance,
+
+        let mut chain = Vec::new();
+        for (role, members) in roles {
+            for member in members {
+                // A peer that has just restarted is registered twice. The newer instance is the live one.
+                let newest = instances
+                    .iter()
+                    .filter(|instance| key.same(instance, member))
+                    .max_by_key(|instance| instance.index);
+                chain.extend(newest.map(|instance| (role, instance.clone())));
             }
-        };
+        }
+
+        let infos = join_all(chain.iter().map(|(_, instance)| info(instance))).await;
+        let caught_up: Vec<_> =
+            infos.iter().flatten().filter_map(|upstream| upstream.synced_downstream.as_ref()).collect();
+        let mut peers = Vec::new();
+        for ((role, instance), info) in chain.into_iter().zip(&infos) {
+            let job = instance.meta.get("FLYNN_JOB_ID").cloned().unwrap_or_default();
+            let is_ready = match info {
+                None => false,
+                Some(info) if role == Role::Primary => info.read_write,
+                Some(info) => info.running && caught_up.iter().any(|peer| key.same(peer, &instance)),
+            };
+            let position = info.as_ref().and_then(|info| parse_position(&info.xlog));
+            let host = job.split('-').next().unwrap_or_default().to_owned();
+            peers.push(Peer { host, job, role, is_ready, is_silent: info.is_none(), position, instance });
+        }
+
         Ok(Self {
             service: service.to_owned(),
             is_singleton: state.singleton,
             desired_peers: if state.singleton { 1 } else { MIN_PEERS },
-            peers: chain.into_iter().zip(&infos).map(peer).collect(),
+            peers,
         })
     }
 
@@ -124,10 +133,9 @@ pub(crate) async fn hand_over(
     tokio::time::timeout(TAKEOVER_TIMEOUT, takeover).await.map_err(timeout)?
 }
 
-/// A peer that does not respond counts as stopped.
-async fn info(instance: &Instance) -> DatabaseInfo {
+async fn info(instance: &Instance) -> Option<DatabaseInfo> {
     let status = tokio::time::timeout(STATUS_TIMEOUT, async { PeerClient::of(instance)?.status().await }).await;
-    status.ok().and_then(|status| status.ok()?.database).unwrap_or_default()
+    status.ok().and_then(|status| status.ok()?.database)
 }
 
 /// Reads the `X/Y` at the end of PostgreSQL's position, which may begin with a generation.

@@ -27,6 +27,9 @@ impl Display for Report {
             writeln!(f, "{:width$}  {:8}  {}", peer.host, peer.role, or_dash(peer.lag_bytes, " bytes"))?;
         }
         writeln!(f, "\nLast backup: {}", or_dash(self.last_backup.map(|at| at.format("%Y-%m-%d %H:%M")), " UTC"))?;
+        if let Some(until) = self.release_signed_until {
+            writeln!(f, "Release signed until: {}", until.date_naive())?;
+        }
         self.activities.iter().try_for_each(|activity| writeln!(f, "Under way: {activity}"))?;
         self.warnings.iter().try_for_each(|it| writeln!(f, "warning: {}\n  to fix it: {}", it.problem, it.remedy))
     }
@@ -86,6 +89,7 @@ impl Report {
 mod tests {
     use chrono::{DateTime, TimeDelta};
 
+    use super::super::records::{CertificateSource, Records};
     use super::super::{CertificateRow, HostRow};
     use super::*;
 
@@ -109,13 +113,21 @@ mod tests {
             disk_used_percent: Some(percent),
         };
         report.add_hosts(vec![host("a", 79), host("b", 80), host("c", 90)], &crate::Roster::default());
-        let certificate =
-            |domain: &str, days| CertificateRow { domain: domain.into(), expires_at: now + TimeDelta::days(days) };
-        report.add_records(
-            vec![certificate("soon\".test", 3), certificate("later.test", 60)],
-            Some(now - TimeDelta::days(3)),
-            now,
-        );
+        report.warn_of_hosts(true);
+
+        let certificate = |domain: &str, days| {
+            (
+                CertificateRow { domain: domain.into(), expires_at: now + TimeDelta::days(days) },
+                CertificateSource::Cluster,
+            )
+        };
+        let records = Records {
+            certificates: vec![certificate("soon\".test", 3), certificate("later.test", 60)],
+            last_backup: Some(now - TimeDelta::days(3)),
+            ..Records::default()
+        };
+        report.add_records(records, now);
+
         let text = report.to_string();
         let expected =
             ["b is 80 % full\n  to fix it: enlarge it soon", "enlarge it now", "ends on 1970-01-04", "no backup"];

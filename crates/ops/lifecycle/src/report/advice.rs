@@ -1,0 +1,234 @@
+//! The warnings of the report. Each remedy must work in the state that the report describes. Pure.
+
+use chrono::{DateTime, TimeDelta, Utc};
+use flynn_membership::Policy;
+use flynn_types::database::DatabaseUsage;
+use flynn_types::sirenia::Role;
+
+use super::records::{CertificateSource, Records};
+use super::{HostRow, Report};
+use crate::database::{Database, POSTGRES};
+use crate::{Outcome, Roster};
+
+/// Automatic certificates are renewed earlier, so they appear only if that fails.
+const CERTIFICATE_WARNING_DAYS: i64 = 14;
+const RELEASE_WARNING_DAYS: i64 = 30;
+const BACKUP_WARNING_DAYS: i64 = 2;
+const DISK_WARNING_PERCENT: u8 = 80;
+const DISK_ALARM_PERCENT: u8 = 90;
+
+impl Report {
+    pub(super) fn absent_hosts(&self) -> impl Iterator<Item = &str> {
+        self.hosts_in("down").chain(self.hosts_in("lost"))
+    }
+
+    fn hosts_in(&self, state: &'static str) -> impl Iterator<Item = &str> {
+        self.hosts.iter().filter(move |host| host.state == state).map(|host| host.id.as_str())
+    }
+
+    pub(super) fn warn_of_lost_majority(&mut self) {
+        let absent = self.absent_hosts().collect::<Vec<_>>().join(", ");
+        self.warn(
+            format!("the cluster has no majority of its hosts, because these are down: {absent}"),
+            "start them; if they are gone for good, type flynn-host recover",
+        );
+    }
+
+    pub(super) fn warn_of_hosts(&mut self, has_controller: bool) {
+        // A removal needs the controller, and hosts that take over the data.
+        let can_remove = has_controller && self.hosts_in("active").count() >= self.desired_peers.min(2);
+        for HostRow { id, state, disk_used_percent, .. } in self.hosts.clone() {
+            if ["down", "lost"].contains(&state) {
+                let remedy = if can_remove {
+                    format!("start it, or type flynn-host remove --force {id}")
+                } else {
+                    "start it".to_owned()
+                };
+                self.warn(format!("{id} is {state}"), remedy);
+            }
+            if let Some(percent) = disk_used_percent.filter(|percent| *percent >= DISK_WARNING_PERCENT) {
+                let when = if percent >= DISK_ALARM_PERCENT { "now" } else { "soon" };
+                self.warn(
+                    format!("the disk of {id} is {percent} % full"),
+                    format!(
+                        "enlarge it {when}, or delete data; flynn-host volume gc deletes volumes that nothing uses"
+                    ),
+                );
+            }
+        }
+    }
+
+    pub(super) fn add_drains(&mut self, roster: &Roster) {
+        for (id, progress) in &roster.drains {
+            match progress.outcome {
+                Outcome::Running => self.activities.push(format!("drain of {id}: {}", progress.text)),
+                Outcome::Done => {}
+                Outcome::Blocked => {
+                    self.warn(&progress.text, format!("add a host, or type flynn-host drain --undo {id}"))
+                }
+                Outcome::Failed => {
+                    self.warn(&progress.text, format!("drain it again, or type flynn-host drain --undo {id}"))
+                }
+            }
+        }
+        self.activities.extend(roster.running_patch().map(|patch| format!("patch: {}", patch.progress.text)));
+    }
+
+    pub(super) fn warn_of_membership(&mut self, policy: &Policy) {
+        if !policy.has_secret {
+            let remedy = "update all hosts; each needs WireGuard or /dev/net/tun, and no --no-encryption";
+            self.warn("traffic between hosts is not encrypted", remedy);
+        }
+        for network in policy.doubtful_networks() {
+            self.warn(
+                format!("every machine in {network} may join the cluster, and so wide a network may have other customers of your provider"),
+                format!("if it is yours alone, confirm it with flynn-host allow-join {network}; else type flynn-host allow-join --remove {network} && flynn-host rotate-secret"),
+            );
+        }
+    }
+
+    pub(super) fn warn_of_database(&mut self, database: &Database) {
+        let mut is_upstream_silent = false;
+        for peer in &database.peers {
+            let name = format!("the {} of {POSTGRES} on {}", peer.role, peer.host);
+            if peer.is_silent {
+                self.warn(
+                    format!("{name} does not report in time"),
+                    format!("its host may be overloaded; see flynn-host log {}", peer.job),
+                );
+            } else if !peer.is_ready && !is_upstream_silent {
+                let activity = if peer.role == Role::Primary { "takes no writes yet" } else { "is catching up" };
+                self.activities.push(format!("{name} {activity}"));
+            }
+            is_upstream_silent = peer.is_silent;
+        }
+
+        if database.peers.len() < database.desired_peers {
+            let has_free_host = self.hosts_in("active").any(|host| database.peer_on(host).is_none());
+            let remedy = match (self.absent_hosts().next(), has_free_host) {
+                (Some(_), _) => {
+                    "start the missing host, or add a new one: it gets a peer once the old one is lost or removed"
+                }
+                (None, false) => "add a host, or undo a drain",
+                (None, true) => {
+                    "wait for the peer to start; if it does not, flynn-host ps -a and flynn-host log show the reason"
+                }
+            };
+            self.warn(format!("{POSTGRES} has {} of {} peers", database.peers.len(), database.desired_peers), remedy);
+        }
+        if database.is_singleton && self.hosts_in("active").count() >= 3 {
+            self.warn(format!("{POSTGRES} has a single peer"), "type flynn cluster scale-out");
+        }
+    }
+
+    pub(super) fn warn_of_limits(&mut self, usages: &[DatabaseUsage]) {
+        for usage in usages {
+            let app = usage.apps.first().unwrap_or(&usage.role);
+            for limit in &usage.reached_limits {
+                self.warn(format!("the database of {app} {}", limit.problem()), limit.remedy(app));
+            }
+        }
+    }
+
+    pub(super) fn warn_of_controller(&mut self) {
+        let hosts = self.hosts_in("active").chain(self.hosts_in("draining")).count();
+        self.warn(
+            "the controller does not list jobs, certificates and backups",
+            format!("if this lasts for a minute, type flynn-host fix --min-hosts {hosts}"),
+        );
+    }
+
+    pub(super) fn warn_of_release(&mut self, now: DateTime<Utc>) {
+        if let Some(until) =
+            self.release_signed_until.filter(|until| *until < now + TimeDelta::days(RELEASE_WARNING_DAYS))
+        {
+            self.warn(
+                format!("the signature of the release {}, and new servers need a valid one", ending(until, now)),
+                "renew the bundle with flynn-publish bundle, and type flynn-host download --tarball FILE",
+            );
+        }
+    }
+
+    pub(super) fn add_records(&mut self, records: Records, now: DateTime<Utc>) {
+        for ((app, kind), reason) in &records.waiting_jobs {
+            self.warn(format!("a job of {app}.{kind} does not run: {reason}"), self.remedy_for_job(app, reason));
+        }
+
+        let mut certificates = records.certificates;
+        certificates.retain(|(row, _)| row.expires_at < now + TimeDelta::days(CERTIFICATE_WARNING_DAYS));
+        certificates.sort_by_key(|(row, _)| (row.domain.clone(), row.expires_at));
+        certificates.dedup_by_key(|(row, _)| row.domain.clone());
+        for (row, source) in certificates {
+            let remedy = match source {
+                CertificateSource::Cluster => {
+                    "to issue a new one, or with --tls-cert and --tls-key for your own, type flynn cluster certificate"
+                        .to_owned()
+                }
+                CertificateSource::Route { app, id } => {
+                    format!("type flynn -a {app} route update http/{id} --tls-cert CERTIFICATE --tls-key KEY")
+                }
+                CertificateSource::Automatic => "flynn -a router log says why it is not renewed".to_owned(),
+            };
+            self.warn(format!("the certificate of {} {}", row.domain, ending(row.expires_at, now)), remedy);
+            self.certificates.push(row);
+        }
+
+        self.last_backup = records.last_backup;
+        if self.last_backup.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
+            self.warn(
+                format!("there is no backup from the last {BACKUP_WARNING_DAYS} days"),
+                "type flynn cluster backup --file FILE",
+            );
+        }
+    }
+
+    /// The scheduler's reasons are sentences, in which hosts and volumes appear by their ids.
+    fn remedy_for_job(&self, app: &str, reason: &str) -> String {
+        let words: Vec<_> = reason.split([' ', ',', ':', ';']).collect();
+        if let Some(volume) = words.windows(3).find(|words| words[..2] == ["required", "volume"]) {
+            return format!("to start it with an empty volume, type flynn -a {app} volume decommission {}", volume[2]);
+        }
+        if let Some(host) = self.absent_hosts().find(|host| words.contains(host)) {
+            return format!("start or remove {host}");
+        }
+        if let Some(host) = self.hosts_in("draining").find(|host| words.contains(host)) {
+            return format!("add a host, or type flynn-host drain --undo {host}");
+        }
+        format!("give a host what the job needs, or change the app; see flynn -a {app} ps and flynn -a {app} log")
+    }
+}
+
+fn ending(at: DateTime<Utc>, now: DateTime<Utc>) -> String {
+    format!("{} on {}", if at < now { "ended" } else { "ends" }, at.date_naive())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::database::Peer;
+
+    #[test]
+    fn a_primary_that_reports_late_is_no_reason_to_add_a_host() {
+        let peers = [Role::Primary, Role::Sync, Role::Async].map(|role| Peer {
+            host: "a".into(),
+            role,
+            is_silent: role == Role::Primary,
+            is_ready: role == Role::Async,
+            ..Peer::default()
+        });
+        let mut report = Report::default();
+
+        report.warn_of_database(&Database { desired_peers: 3, peers: peers.into(), ..Database::default() });
+
+        let problems: Vec<_> = report.warnings.iter().map(|warning| warning.problem.as_str()).collect();
+        assert_eq!(problems, ["the primary of postgres on a does not report in time"]);
+        assert_eq!(report.activities, [""; 0]);
+    }
+
+    #[test]
+    fn an_expired_signature_is_reported_as_ended() {
+        let mut report = Report { release_signed_until: Some(DateTime::UNIX_EPOCH), ..Report::default() };
+        report.warn_of_release(DateTime::UNIX_EPOCH + TimeDelta::days(1));
+        assert!(report.warnings[0].problem.contains("ended on 1970-01-01"));
+    }
+}

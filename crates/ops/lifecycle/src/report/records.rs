@@ -1,0 +1,100 @@
+//! The part of the report that only the controller knows.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+use flynn_controller_client::Client as Controller;
+use flynn_types::controller::{App, JobState};
+use flynn_types::platform::PlatformApp;
+
+use super::CertificateRow;
+
+/// Parts of the scheduler's reasons for jobs that are about to start.
+const PASSING_REASONS: [&str; 6] = [
+    "was asked to start it",
+    "is starting many jobs",
+    "has just taken over",
+    "is moving to",
+    "is in use until",
+    "a job of another release",
+];
+
+#[derive(Default)]
+pub(super) struct Records {
+    pub(super) certificates: Vec<(CertificateRow, CertificateSource)>,
+    /// `None` if the last backup failed.
+    pub(super) last_backup: Option<DateTime<Utc>>,
+    /// The reason why a job does not run, by the name of its app and its process type.
+    pub(super) waiting_jobs: BTreeMap<(String, String), String>,
+}
+
+/// Each source has its own command to replace a certificate.
+pub(super) enum CertificateSource {
+    Cluster,
+    Route { app: String, id: String },
+    Automatic,
+}
+
+impl Records {
+    pub(super) async fn read(controller: Controller) -> Option<Self> {
+        let apps: BTreeMap<_, _> = controller.apps().await.ok()?.into_iter().map(|app| (app.id.clone(), app)).collect();
+        let mut records = Self::default();
+        records.read_certificates(&controller, &apps).await?;
+
+        // `flynn cluster backup` writes its file without the controller, and leaves a note.
+        let backup = controller.last_backup().await.ok()?.filter(|backup| backup.error.is_empty());
+        let noted =
+            apps.values().find(|app| app.name == "status").and_then(|app| app.meta.get("last-backup")?.parse().ok());
+        records.last_backup = backup.and_then(|backup| backup.completed_at?.0).max(noted);
+
+        for job in controller.active_jobs().await.ok()?.unwrap_or_default() {
+            if matches!(job.state, Some(JobState::Pending | JobState::Blocked))
+                && let Some(reason) = job.host_error
+                && !PASSING_REASONS.iter().any(|passing| reason.contains(passing))
+                && let Some(app) = apps.get(&job.app_id)
+            {
+                records.waiting_jobs.insert((app.name.clone(), job.kind), reason);
+            }
+        }
+        Some(records)
+    }
+
+    async fn read_certificates(&mut self, controller: &Controller, apps: &BTreeMap<String, App>) -> Option<()> {
+        for route in controller.routes().await.ok()?.into_iter().flatten() {
+            let app = route.parent_ref.rsplit('/').next().and_then(|id| apps.get(id));
+            let Some(app) = app.filter(|_| route.managed_certificate_domain.is_empty()) else { continue };
+            let source = match PlatformApp::of(app) {
+                Some(_) => CertificateSource::Cluster,
+                None => CertificateSource::Route { app: app.name.clone(), id: route.id },
+            };
+            self.add_certificate(&route.domain, &route.certificate.unwrap_or_default().cert, source);
+        }
+
+        let mut after = 0;
+        loop {
+            let page = controller.acme_records(after).await.ok()?;
+            for record in page.records.iter().filter(|record| !record.deleted) {
+                self.add_certificate(
+                    &record.certificate.domain,
+                    &record.certificate.cert,
+                    CertificateSource::Automatic,
+                );
+            }
+            if !page.more {
+                return Some(());
+            }
+            after = page.revision;
+        }
+    }
+
+    fn add_certificate(&mut self, domain: &str, pem: &str, source: CertificateSource) {
+        if let Some(expires_at) = expiry(pem) {
+            self.certificates.push((CertificateRow { domain: domain.to_owned(), expires_at }, source));
+        }
+    }
+}
+
+fn expiry(pem: &str) -> Option<DateTime<Utc>> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
+    DateTime::from_timestamp(pem.parse_x509().ok()?.validity().not_after.timestamp(), 0)
+}
