@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use flynn_blobstore::{database_with_files, dump_with_files};
 use flynn_database::{options_from_vars, owners};
 use flynn_discoverd_client::Client;
+use flynn_types::secret::Secret;
 use tokio::process::Command;
 
 use crate::component::var;
@@ -44,7 +45,8 @@ async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
     let files = database_with_files(discovery).await.context("look for the blob store")?;
     let server = options_from_vars(&var)?;
     let files = files.map(|name| server.clone().database(&name));
-    let keys = key_sql(discovery).await?;
+    let keys = discovery.database_keys().await.context("get the keys of the controller's database")?;
+    let appendix = key_sql(discovery, &keys).await?;
 
     let application = format!("flynn-backup-{}", uuid::Uuid::new_v4());
     let mut command = Command::new(REAL);
@@ -54,24 +56,33 @@ async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
 
     let mut output = tokio::io::stdout();
     tokio::select! {
-        dumped = dump_with_files(command, files.as_ref(), &keys, &mut output) => dumped?,
+        dumped = dump_with_files(command, files.as_ref(), &appendix, &mut output) => dumped?,
         failure = lock_watch::watch(&server, discovery, &application) => failure?,
     }
+
+    let current = discovery.database_key().await.context("get the key of the controller's database")?;
+    anyhow::ensure!(
+        current.is_none_or(|key| keys.contains(&key)),
+        "the cluster's secret has changed during the backup: try again"
+    );
     Ok(())
 }
 
 /// Returns the SQL that lets another cluster read the secrets in the controller's database.
-async fn key_sql(discovery: &Client) -> anyhow::Result<String> {
-    let Some(key) = discovery.database_key().await.context("get the key of the controller's database")? else {
+async fn key_sql(discovery: &Client, keys: &[Secret]) -> anyhow::Result<String> {
+    if keys.is_empty() {
         return Ok(String::new());
-    };
+    }
     let database =
         owners::controller_database(discovery).await?.context("no controller has named its database yet: try again")?;
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    let key = key.expose();
-    anyhow::ensure!(is_plain(&database) && is_plain(key), "psql would not take the database's name {database:?}");
+    let values = keys.iter().map(|key| format!("('{}')", key.expose())).collect::<Vec<_>>().join(", ");
+    anyhow::ensure!(
+        is_plain(&database) && keys.iter().all(|key| is_plain(key.expose())),
+        "psql would not take the database's name {database:?}"
+    );
     Ok(format!(
         "--\n-- The key of the secrets in the controller's database\n--\n\n\\connect {database}\n\n\
-         INSERT INTO public.former_keys VALUES ('{key}') ON CONFLICT DO NOTHING;\n\n"
+         INSERT INTO public.former_keys VALUES {values} ON CONFLICT DO NOTHING;\n\n"
     ))
 }

@@ -15,6 +15,7 @@ mod jobs;
 mod join;
 mod patch;
 mod remove;
+mod rotate_secret;
 mod run;
 mod setup;
 mod status;
@@ -55,6 +56,8 @@ enum Command {
     AllowJoin(join::AllowJoin),
     /// Print a token with which a host joins from anywhere
     JoinToken,
+    /// Replace the cluster's secret, for example after a server was stolen or given back
+    RotateSecret(rotate_secret::RotateSecret),
     /// Write the daemon's configuration file
     Init(setup::Init),
     /// Start the daemon
@@ -188,6 +191,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Allow(command) => command.run(),
         Command::AllowJoin(command) => block_on(command.run()),
         Command::JoinToken => block_on(join::print_token()),
+        Command::RotateSecret(command) => block_on(command.run()),
         Command::Init(command) => command.run(),
         Command::Daemon(options) => daemon::main(*options, args.get(2..).unwrap_or_default().to_vec()),
         Command::Bootstrap(command) => block_on(command.run()),

@@ -1,4 +1,4 @@
-//! Requests about the usage and the limits of databases.
+//! Requests about databases: the usage and the limits of an app's, and the encryption of the controller's.
 
 use flynn_http_client::{ClientError, path_segment};
 use flynn_types::controller::Resource;
@@ -8,6 +8,11 @@ use http::Method;
 use crate::Client;
 
 impl Client {
+    /// Returns the id of the key with which the controller has last encrypted all stored secrets.
+    pub async fn encryption_key_id(&self) -> Result<Option<String>, ClientError> {
+        self.http.get_json("/cluster/encryption-key-id").await
+    }
+
     pub async fn database_usage(&self, app: &str, resource: &str) -> Result<DatabaseUsage, ClientError> {
         self.http.get_json(&format!("/apps/{}/resources/{}/usage", path_segment(app), path_segment(resource))).await
     }

@@ -164,6 +164,18 @@ impl Client {
         optional(self.get("/cluster/database-key").await)
     }
 
+    /// Returns the current key, followed by all others that a stored value may have. Empty without a secret.
+    pub async fn database_keys(&self) -> Result<Vec<flynn_types::secret::Secret>, DiscoverdError> {
+        match self.get("/cluster/database-keys").await {
+            Ok(keys) => Ok(keys),
+            // The daemon of an earlier release has only one key.
+            Err(DiscoverdError::Refused(err)) if err.status() == Some(404) => {
+                Ok(self.database_key().await?.into_iter().collect())
+            }
+            Err(err) => Err(err),
+        }
+    }
+
     /// Writes metadata if its index is still the current one (0: if there is none); returns it with its new index.
     ///
     /// # Errors

@@ -53,7 +53,7 @@ pub async fn serve(
     let pool = database::pool(database, changes.clone());
     let client = discovery.as_ref().map(|discovery| discovery.client.clone());
     let Some(prepared) = shutdown.run_until_cancelled(prepare(&pool, client.as_ref())).await else { return Ok(()) };
-    let _waiting_for_key = prepared?;
+    let _following_keys = prepared?;
     let _reencrypting = AbortOnDropHandle::new(tokio::spawn(database::reencrypt::run(pool.clone())));
     // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };

@@ -1,7 +1,7 @@
 //! Reads and writes the encrypted columns of the controller's database.
 //!
 //! The keys belong to the process, which serves one database: rows are converted in many places that have no other
-//! state. The current key comes from the host. Those of a restored backup are in the table `former_keys`.
+//! state. The cluster's keys come from the host. Those of a restored backup are in the table `former_keys`.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -19,8 +19,8 @@ use sqlx::{PgPool, Row as _};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// When a running cluster gets its key, all processes can read with it before one writes with it.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// When a running cluster gets a new key, all processes can read with it before one writes with it.
 pub const WRITE_DELAY: Duration = Duration::from_secs(5);
 
 static KEYRING: LazyLock<RwLock<Arc<Keyring>>> = LazyLock::new(RwLock::default);
@@ -33,7 +33,7 @@ fn change_keyring(change: impl FnOnce(&mut Keyring)) {
     change(Arc::make_mut(&mut KEYRING.write()));
 }
 
-/// Loads the keys. If the cluster has none yet, the returned task waits for one.
+/// Loads the keys. The returned task follows the cluster when that gets its first secret, or a new one.
 ///
 /// A database that is encrypted already is useless without its key, so this then waits until discovery answers.
 pub async fn load_keys(pool: &PgPool, discovery: Option<&Discoverd>) -> sqlx::Result<Option<AbortOnDropHandle<()>>> {
@@ -49,32 +49,44 @@ pub async fn load_keys(pool: &PgPool, discovery: Option<&Discoverd>) -> sqlx::Re
     };
     loop {
         match fetch(&discovery).await {
-            Ok(Some(key)) => {
-                change_keyring(|keyring| keyring.current = Some(key));
-                return Ok(None);
+            Ok(keys) => {
+                add_keys(&keys);
+                change_keyring(|keyring| keyring.current = keys.first().cloned());
+                break;
             }
             Err(err) if is_encrypted => warn!(%err, "cannot get the key of the database"),
-            Ok(None) | Err(_) => return Ok(Some(AbortOnDropHandle::new(tokio::spawn(wait_for_key(discovery))))),
+            Err(_) => break,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(Some(AbortOnDropHandle::new(tokio::spawn(follow_keys(discovery)))))
 }
 
-async fn fetch(discovery: &Discoverd) -> Result<Option<Key>, Box<dyn std::error::Error + Send + Sync>> {
-    Ok(discovery.database_key().await?.map(|key| key.expose().parse()).transpose()?)
+/// Returns the current key first.
+async fn fetch(discovery: &Discoverd) -> Result<Vec<Key>, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(discovery.database_keys().await?.iter().map(|key| key.expose().parse()).collect::<Result<_, _>>()?)
 }
 
-async fn wait_for_key(discovery: Discoverd) {
-    let key = loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        if let Ok(Some(key)) = fetch(&discovery).await {
-            break key;
+fn add_keys(keys: &[Key]) {
+    for key in keys {
+        if !keyring().others.contains(key) {
+            change_keyring(|keyring| keyring.others.push(key.clone()));
         }
-    };
-    change_keyring(|keyring| keyring.others.push(key.clone()));
-    tokio::time::sleep(WRITE_DELAY).await;
-    info!(key_id = key.id(), "encrypting secrets in the database from now on");
-    change_keyring(|keyring| keyring.current = Some(key));
+    }
+}
+
+async fn follow_keys(discovery: Discoverd) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Ok(keys) = fetch(&discovery).await else { continue };
+        add_keys(&keys);
+
+        if let Some(key) = keys.into_iter().next().filter(|key| keyring().current.as_ref() != Some(key)) {
+            tokio::time::sleep(WRITE_DELAY).await;
+            info!(key_id = key.id(), "encrypting secrets in the database with this key from now on");
+            change_keyring(|keyring| keyring.current = Some(key));
+        }
+    }
 }
 
 /// Returns a value for a JSON column, with its secrets encrypted.

@@ -25,4 +25,9 @@ pub trait Admission: Debug + Send + Sync {
 
     /// Answers `GET /cluster/database-key`. Returns `None` while the cluster has no secret.
     fn database_key(&self) -> Option<Secret>;
+
+    /// Answers `GET /cluster/database-keys`: the current key, followed by all others that a stored value may have.
+    fn database_keys(&self) -> Vec<Secret> {
+        self.database_key().into_iter().collect()
+    }
 }

@@ -150,6 +150,14 @@ impl Discoverd {
         self.node.status.borrow().view.members.values().filter_map(|member| member.addr.parse().ok()).collect()
     }
 
+    /// Returns the addresses of the members whose registration has expired.
+    pub fn silent_member_addresses(&self) -> Vec<std::net::SocketAddr> {
+        let registered = self.registry().instances(SERVICE_NAME);
+        let mut addresses = self.member_addresses();
+        addresses.retain(|address| registered.iter().all(|instance| instance.addr.parse() != Ok(*address)));
+        addresses
+    }
+
     /// Returns the addresses of members, of former members, and of the nodes that try to join.
     pub fn known_addresses(&self) -> BTreeSet<std::net::SocketAddr> {
         let mut addresses = self.node.contacts.announce_targets();

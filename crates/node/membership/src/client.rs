@@ -7,7 +7,6 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use flynn_network::JOIN_SOURCE_PORT;
-use flynn_types::error::ApiError;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
@@ -25,9 +24,17 @@ const MAX_RESPONSE: usize = 1 << 20;
 pub(crate) enum Answer {
     Welcome(Box<Welcome>),
     /// The host has a secret, and keeps it for this reason.
-    Refused(String),
+    Refused(Refusal),
     /// The host is down, has no secret, or belongs to another cluster than the caller.
     Nothing,
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct Refusal {
+    pub(crate) message: String,
+    #[serde(rename = "detail")]
+    pub(crate) recovery_notices: Option<Vec<String>>,
 }
 
 /// Connects in a way that works although the other host takes `from` for a member's address. Waits while another such
@@ -71,11 +78,12 @@ pub(crate) async fn ask(from: Ipv4Addr, to: SocketAddrV4, token: Option<JoinToke
     match status {
         StatusCode::OK => match serde_json::from_slice(&body).ok().and_then(|response| exchange.open(&response)) {
             Some(welcome) => Answer::Welcome(Box::new(welcome)),
-            None => Answer::Refused("its answer was not made with this host's token".to_owned()),
+            None => Answer::Refused(Refusal {
+                message: "its answer was not made with this host's token".to_owned(),
+                recovery_notices: None,
+            }),
         },
-        StatusCode::FORBIDDEN => {
-            Answer::Refused(serde_json::from_slice::<ApiError>(&body).map(|err| err.message).unwrap_or_default())
-        }
+        StatusCode::FORBIDDEN => Answer::Refused(serde_json::from_slice(&body).unwrap_or_default()),
         _ => Answer::Nothing,
     }
 }

@@ -102,10 +102,13 @@ impl Membership {
         let (mut saved_secret, mut saved_cache) = storage::load(dir).unwrap_or_default();
         loop {
             sleep(POLL_INTERVAL).await;
+            let _saving = self.saving.lock().await;
             let Some(secret) = self.secret() else { continue };
             let cache = self.state.lock().cache.clone();
             let saved = async {
                 if saved_secret.is_none() {
+                    let rotation = self.state.lock().rotation.clone();
+                    storage::save_rotation(dir, &rotation).await?;
                     storage::save_secret(dir, &secret).await?;
                     saved_secret = Some(secret);
                 }
@@ -131,7 +134,10 @@ impl Membership {
             let (has_leader, had_secret) = (leader.borrow().is_some(), self.secret().is_some());
             let mut hosts: BTreeSet<_> = self.other_hosts().into_keys().collect();
             if has_leader && had_secret {
-                hosts = &hosts - &introduced_to;
+                // A silent member may have changed to a new secret, and the others may do so at any moment of a rotation.
+                let is_rotating = self.state.lock().rotation.next.is_some();
+                let silent = ipv4(discoverd.silent_member_addresses());
+                hosts.retain(|host| is_rotating || silent.contains(host) || !introduced_to.contains(host));
             } else if has_leader && !read::<Policy>(&registry, MEMBERSHIP_SERVICE).0.announces_secret() {
                 hosts.clear();
             }

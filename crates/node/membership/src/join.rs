@@ -11,6 +11,7 @@ use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use flynn_wireguard::Key;
 use serde::{Deserialize, Serialize};
 
+use crate::rotation::History;
 use crate::secret::{ClusterSecret, JoinToken, hex_key, mac};
 use crate::state::JoinRules;
 
@@ -43,6 +44,8 @@ pub(crate) struct Response {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Welcome {
     pub(crate) secret: ClusterSecret,
+    #[serde(default)]
+    pub(crate) history: History,
     pub(crate) rules: JoinRules,
     /// The addresses of the other hosts.
     pub(crate) hosts: BTreeSet<Ipv4Addr>,
@@ -116,7 +119,13 @@ mod tests {
     const CALLER: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 5);
 
     fn welcome(secret: &ClusterSecret) -> Welcome {
-        Welcome { secret: secret.clone(), rules: JoinRules::default(), hosts: [].into(), host_ids: [].into() }
+        Welcome {
+            history: History::default(),
+            secret: secret.clone(),
+            rules: JoinRules::default(),
+            hosts: [].into(),
+            host_ids: [].into(),
+        }
     }
 
     #[test]

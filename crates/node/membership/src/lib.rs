@@ -8,7 +8,7 @@
 //! [`Membership::open`] comes before discovery, which uses it as its `Admission`. [`Membership::run`] comes after.
 //!
 //! **Invariant:** a cluster has one secret. It is on disk before it is used for data or given to another host.
-//! **Invariant:** a host with a secret never returns to clear text, and never takes another secret.
+//! **Invariant:** a host with a secret never returns to clear text, nor to an earlier secret ([`rotation`]).
 //! **Invariant:** the secret crosses the network only encrypted to the host that asked for it.
 
 #![forbid(unsafe_code)]
@@ -19,6 +19,7 @@ mod driver;
 mod join;
 mod membership;
 mod policy;
+mod rotation;
 mod secret;
 mod state;
 mod storage;
@@ -26,5 +27,6 @@ mod storage;
 pub use client::{connect_as_stranger, hosts_of};
 pub use membership::{Config, Membership, MembershipError};
 pub use policy::Policy;
+pub use rotation::{NextSecret, SecretIds};
 pub use secret::{InvalidToken, JoinToken};
 pub use storage::{FILES, has_secret};

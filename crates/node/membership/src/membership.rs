@@ -15,7 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-use crate::client::{self, Answer};
+use crate::client::{self, Answer, Refusal};
 use crate::join::{Exchange, Request, Welcome};
 use crate::secret::ClusterSecret;
 use crate::state::{INVITATION_SECONDS, JoinRules, State};
@@ -41,15 +41,22 @@ pub enum MembershipError {
     Write { path: PathBuf, source: io::Error },
     #[error("set up the encrypted tunnel between hosts, which needs WireGuard or /dev/net/tun in the kernel")]
     Tunnel(#[from] KernelError),
+    #[error("this cluster has no secret")]
+    NoSecret,
+    #[error("another command has changed the secret meanwhile")]
+    OtherRotation,
 }
 
 pub struct Membership {
     pub(crate) config: Config,
     pub(crate) state: Mutex<State>,
-    /// With the public keys of the peers, which are slow to derive. Locked while the kernel is changed.
-    tunnel: tokio::sync::Mutex<(Tunnel, BTreeMap<Ipv4Addr, flynn_wireguard::Key>)>,
+    /// With the public keys of the peers, which are slow to derive, by their private keys. Locked while the kernel is changed.
+    tunnel: tokio::sync::Mutex<(Tunnel, BTreeMap<flynn_wireguard::Key, flynn_wireguard::Key>)>,
     /// Locked while this host asks others for the secret, or creates it.
     pub(crate) joining: tokio::sync::Mutex<()>,
+    /// Locked while the secret is written.
+    pub(crate) saving: tokio::sync::Mutex<()>,
+    left_behind: tokio::sync::Notify,
     /// The last problem of each source, so that retries do not fill the log.
     problems: Mutex<BTreeMap<String, String>>,
 }
@@ -63,9 +70,22 @@ impl Membership {
     pub async fn open(config: Config) -> Result<Self, MembershipError> {
         let (secret, cache) = storage::load(&config.state_dir)?;
         let mut state = State::new(secret, cache, config.token.is_some());
+        state.rotation = storage::load_rotation(&config.state_dir)?;
+        // A crash has interrupted the last step of a switch.
+        if state.rotation.next == state.secret {
+            state.rotation.next = None;
+        }
         state.nodes.clone_from(&config.peers);
         let tunnel = (Tunnel::new(config.network.clone())?, BTreeMap::new()).into();
-        let membership = Self { config, state: state.into(), tunnel, joining: ().into(), problems: Mutex::default() };
+        let membership = Self {
+            config,
+            state: state.into(),
+            tunnel,
+            joining: ().into(),
+            saving: ().into(),
+            left_behind: tokio::sync::Notify::new(),
+            problems: Mutex::default(),
+        };
         membership.repair_tunnel().await;
         Ok(membership)
     }
@@ -124,12 +144,14 @@ impl Membership {
     async fn reconcile_tunnel(&self, secret: &ClusterSecret) -> Result<(), MembershipError> {
         let (tunnel, public_keys) = &mut *self.tunnel.lock().await;
         let hosts = self.other_hosts();
-        public_keys.retain(|address, _| hosts.contains_key(address));
-        let peers = hosts.into_iter().map(|(address, subnets)| {
-            let derive = || flynn_wireguard::public_key(secret.tunnel_key(address));
-            TunnelPeer { address, public_key: *public_keys.entry(address).or_insert_with(derive), subnets }
-        });
-        let peers: Vec<_> = peers.collect();
+        let mut cached = std::mem::take(public_keys);
+        let mut peers = Vec::new();
+        for (address, subnets) in hosts {
+            let private_key = secret.tunnel_key(address);
+            let public_key = cached.remove(&private_key).unwrap_or_else(|| flynn_wireguard::public_key(private_key));
+            public_keys.insert(private_key, public_key);
+            peers.push(TunnelPeer { address, public_key, subnets });
+        }
         Ok(tunnel.reconcile(secret.tunnel_key(self.own_address()), &peers).await?)
     }
 
@@ -182,11 +204,12 @@ impl Membership {
             async move { (host, answer.await) }
         });
         let (mut requests, mut answers) = (requests.collect::<FuturesUnordered<_>>(), BTreeSet::new());
+        let mut refusals = Vec::new();
         while let Some((host, answer)) = requests.next().await {
             match answer {
                 Answer::Nothing => {}
-                Answer::Refused(reason) => {
-                    self.report(&format!("{host} does not let this host join"), Some(reason));
+                Answer::Refused(refusal) => {
+                    refusals.push((host, refusal));
                     answers.insert(host);
                 }
                 Answer::Welcome(welcome) => {
@@ -198,15 +221,37 @@ impl Membership {
                 }
             }
         }
+        drop(requests);
+        for (host, refusal) in refusals {
+            self.accept_refusal(host, refusal, cluster.clone()).await;
+        }
         answers
     }
 
-    async fn accept_welcome(&self, from: Ipv4Addr, Welcome { secret, rules, hosts, .. }: Welcome) {
+    async fn accept_refusal(&self, from: Ipv4Addr, refusal: Refusal, cluster: Option<String>) {
+        let notices = refusal.recovery_notices.unwrap_or_default();
+        if self.secret().is_some_and(|secret| notices.contains(&secret.recovery_notice())) {
+            warn!(%from, "the cluster was recovered without this host");
+            return self.left_behind.notify_one();
+        }
+
+        self.report(&format!("{from} does not let this host join"), Some(refusal.message));
+        let followed = self.catch_up_with(from, cluster).await;
+        self.report("cannot change to the cluster's new secret", followed.err().map(|err| with_causes(&err)));
+    }
+
+    /// Waits until another host proves that the cluster was recovered without this one.
+    pub async fn wait_until_left_behind(&self) {
+        self.left_behind.notified().await;
+    }
+
+    async fn accept_welcome(&self, from: Ipv4Addr, Welcome { secret, history, rules, hosts, .. }: Welcome) {
         let is_new = {
             let mut state = self.state.lock();
             hosts.into_iter().for_each(|host| state.add_guest(host, now()));
             if state.secret.is_none() {
                 state.cache.rules = rules;
+                state.rotation.history = history;
             }
             state.cache.rules.invited.retain(|host| ![from, self.own_address()].contains(host));
             state.secret.is_none()
@@ -233,7 +278,11 @@ impl Membership {
         let (token, welcome, is_new) = {
             let mut state = self.state.lock();
             let token = state.check_join(&secret, caller, &request, now());
-            let token = token.map_err(|refusal| ApiError::new(ErrorCode::Forbidden, refusal.to_string()))?;
+            let history = state.rotation.history.clone();
+            let token = token.map_err(|refusal| {
+                ApiError::new(ErrorCode::Forbidden, refusal.to_string())
+                    .with_detail(serde_json::json!(history.recovery_notices))
+            })?;
             if token.is_some() {
                 state.cache.rules.invited.remove(&caller);
             }
@@ -241,7 +290,7 @@ impl Membership {
             state.add_guest(caller, now());
             let (rules, mut host_ids) = (state.cache.rules.clone(), state.host_ids.clone());
             host_ids.insert(self.config.network.host_id.to_string(), self.own_address());
-            (token, Welcome { secret, rules, hosts: state.established_hosts(), host_ids }, is_new)
+            (token, Welcome { secret, history, rules, hosts: state.established_hosts(), host_ids }, is_new)
         };
         if is_new {
             info!(address = %caller, has_token = token.is_some(), "a host joins");
@@ -292,6 +341,12 @@ impl Admission for Membership {
 
     fn database_key(&self) -> Option<Secret> {
         self.secret().as_ref().map(ClusterSecret::database_key)
+    }
+
+    fn database_keys(&self) -> Vec<Secret> {
+        let state = self.state.lock();
+        let secrets = state.secret.iter().chain(&state.rotation.next);
+        secrets.map(ClusterSecret::database_key).chain(state.rotation.history.database_keys.clone()).collect()
     }
 }
 

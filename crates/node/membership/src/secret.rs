@@ -36,6 +36,17 @@ impl ClusterSecret {
         Secret::new(hex::encode(self.derive("database")))
     }
 
+    /// Returns a name that does not reveal the secret. The controller knows its database's key by the same name.
+    pub(crate) fn id(&self) -> String {
+        let key: flynn_keyring::Key = self.database_key().expose().parse().expect("the key has 64 hex digits");
+        key.id().to_owned()
+    }
+
+    /// Returns the proof that a holder of this secret has recovered the cluster without all other holders.
+    pub(crate) fn recovery_notice(&self) -> String {
+        hex::encode(self.derive("recovered without you"))
+    }
+
     pub(crate) fn token(&self, expires_at: i64) -> JoinToken {
         JoinToken { expires_at, key: self.derive(&format!("join until {expires_at}")) }
     }

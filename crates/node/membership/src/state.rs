@@ -7,6 +7,7 @@ use flynn_network::{Ipv4Net, JOIN_SOURCE_PORT};
 use serde::{Deserialize, Serialize};
 
 use crate::join::Request;
+use crate::rotation::Rotation;
 use crate::secret::{ClusterSecret, JoinToken};
 
 /// How long tokens and invitations hold.
@@ -39,6 +40,7 @@ pub(crate) struct Cache {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) secret: Option<ClusterSecret>,
+    pub(crate) rotation: Rotation,
     /// Whether the host refuses strangers even before it has the secret: it has a token, or its cluster has a secret.
     pub(crate) expects_secret: bool,
     pub(crate) cache: Cache,
@@ -56,7 +58,7 @@ pub(crate) struct State {
 /// Why a host does not get the secret. The message is for its log.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("the token is not one of this cluster: type flynn-host join-token on a member")]
+    #[error("the token is not one of this cluster, or the secret was rotated: type flynn-host join-token on a member")]
     WrongToken,
     #[error("the token has expired: type flynn-host join-token on a member")]
     ExpiredToken,

@@ -9,14 +9,15 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use crate::MembershipError;
+use crate::rotation::Rotation;
 use crate::secret::ClusterSecret;
 use crate::state::Cache;
 
-/// Written once.
 const SECRET: &str = "cluster-secret.json";
 const CACHE: &str = "members.json";
+const ROTATION: &str = "cluster-secret-rotation.json";
 /// A host that leaves its cluster deletes these.
-pub const FILES: [&str; 2] = [SECRET, CACHE];
+pub const FILES: [&str; 3] = [SECRET, CACHE, ROTATION];
 
 /// Whether the host with this state directory has joined a cluster that has a secret.
 pub fn has_secret(dir: &Path) -> bool {
@@ -29,6 +30,15 @@ pub(crate) fn load(dir: &Path) -> Result<(Option<ClusterSecret>, Cache), Members
     let secret = read(&path).map_err(|source| MembershipError::Read { path, source })?;
     let cache = read(&dir.join(CACHE)).inspect_err(|err| warn!(%err, file = CACHE, "ignoring an unreadable file"));
     Ok((secret, cache.ok().flatten().unwrap_or_default()))
+}
+
+pub(crate) fn load_rotation(dir: &Path) -> Result<Rotation, MembershipError> {
+    let path = dir.join(ROTATION);
+    Ok(read(&path).map_err(|source| MembershipError::Read { path, source })?.unwrap_or_default())
+}
+
+pub(crate) async fn save_rotation(dir: &Path, rotation: &Rotation) -> Result<(), MembershipError> {
+    write(dir.join(ROTATION), rotation).await
 }
 
 pub(crate) async fn save_secret(dir: &Path, secret: &ClusterSecret) -> Result<(), MembershipError> {

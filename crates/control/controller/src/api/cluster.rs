@@ -27,9 +27,14 @@ pub(super) fn endpoints() -> Endpoints {
         .request::<DomainMigration>()
         .get("/hosts", "All hosts", list_hosts)
         .get("/hosts/{host}/stats", "Statistics of a host", host_stats)
+        .get("/cluster/encryption-key-id", "The id of the key that all stored secrets have, or null", encryption_key_id)
         .get("/cluster/stats", "Statistics of all reachable hosts", cluster_stats)
         .get("/cluster/jobs-stats", "Statistics of all jobs", jobs_stats)
         .get("/apps/{app}/jobs-stats", "Statistics of an app's jobs", jobs_stats_of_app)
+}
+
+async fn encryption_key_id(State(api): State<ApiState>) -> Result<Json<Option<String>>> {
+    Ok(Json(crate::database::reencrypt::completed_key_id(&mut *api.sql().await?).await?))
 }
 
 /// Enqueues the migration for the worker.

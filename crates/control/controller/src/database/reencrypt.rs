@@ -1,4 +1,4 @@
-//! Encrypts the secrets that were stored without a key, or with that of a backup's cluster.
+//! Encrypts the secrets that were stored without a key, with an earlier key, or with that of a backup's cluster.
 //!
 //! One controller does so, row by row while the API serves. An interrupted pass starts over.
 
@@ -29,16 +29,27 @@ const TABLES: [Table; 7] = [
     Table("events", ("event_id", "bigint"), &["data"]),
 ];
 
-/// Returns when all secrets are encrypted with the cluster's key, and never in a cluster that has none.
+/// Makes a pass at the start, and whenever the cluster's key changes. Never returns.
 pub(crate) async fn run(pool: PgPool) {
-    while keyring().current.is_none() {
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-    tokio::time::sleep(START_DELAY).await;
-    while let Err(err) = pass(&pool, &keyring()).await {
-        warn!(%err, "cannot encrypt the stored secrets; retrying");
+    let mut completed = None;
+    loop {
+        let before = keyring();
+        if before.current == completed {
+            tokio::time::sleep(RETRY_DELAY).await;
+            continue;
+        }
+
         tokio::time::sleep(START_DELAY).await;
+        match pass(&pool, &before).await {
+            Ok(()) => completed.clone_from(&before.current),
+            Err(err) => warn!(%err, "cannot encrypt the stored secrets; retrying"),
+        }
     }
+}
+
+/// Returns the id of the key of the last complete pass.
+pub(crate) async fn completed_key_id(sql: &mut PgConnection) -> sqlx::Result<Option<String>> {
+    sqlx::query_scalar("SELECT key_id FROM encrypted_with").fetch_optional(sql).await
 }
 
 async fn pass(pool: &PgPool, keyring: &Keyring) -> sqlx::Result<()> {

@@ -1,4 +1,4 @@
-//! `/cluster/join` and `/cluster/database-key`.
+//! `/cluster/join`, and the keys of the controller's database.
 
 use flynn_types::error::ApiError;
 use http::Request;
@@ -24,4 +24,9 @@ pub(super) async fn join(context: &RequestContext, request: Request<Incoming>) -
 pub(super) fn database_key(context: &RequestContext) -> ApiResult {
     let key = context.node.config.admission.as_ref().and_then(|admission| admission.database_key());
     response::json(key.ok_or_else(no_secret)?.expose())
+}
+
+pub(super) fn database_keys(context: &RequestContext) -> ApiResult {
+    let keys = context.node.config.admission.as_ref().map(|admission| admission.database_keys()).unwrap_or_default();
+    response::json(&keys.iter().map(|key| key.expose()).collect::<Vec<_>>())
 }

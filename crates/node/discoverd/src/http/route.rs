@@ -28,6 +28,7 @@ pub(super) enum Route {
     Message,
     Join,
     DatabaseKey,
+    DatabaseKeys,
 }
 
 /// The result of routing a request.
@@ -66,7 +67,7 @@ impl Route {
             Self::WatchService(_) | Self::Meta(_) | Self::Instances(_) | Self::Leader(_) => Audience::Apps,
             Self::AddService(_) | Self::RemoveService(_) | Self::SetMeta(_) | Self::SetLeader(_) => Audience::Apps,
             Self::PutInstance(_) | Self::RemoveInstance(..) => Audience::Apps,
-            Self::DatabaseKey => Audience::DatabaseKeyHolders,
+            Self::DatabaseKey | Self::DatabaseKeys => Audience::DatabaseKeyHolders,
             Self::AddPeer(_) | Self::RemovePeer(_) | Self::Promote | Self::Demote => Audience::Nodes,
             Self::Shutdown | Self::Message => Audience::Nodes,
         }
@@ -86,7 +87,7 @@ pub enum Audience {
 }
 
 /// A request for each route.
-const EXAMPLES: [(Method, &str); 23] = [
+const EXAMPLES: [(Method, &str); 24] = [
     (Method::GET, "/.well-known/status"),
     (Method::GET, "/ping"),
     (Method::GET, "/services"),
@@ -109,6 +110,7 @@ const EXAMPLES: [(Method, &str); 23] = [
     (Method::POST, "/raft/messages"),
     (Method::POST, "/cluster/join"),
     (Method::GET, "/cluster/database-key"),
+    (Method::GET, "/cluster/database-keys"),
     (Method::POST, "/shutdown"),
 ];
 
@@ -180,6 +182,7 @@ fn exact(method: &Method, path: &str) -> Option<Route> {
         ("POST", ["raft", "messages"]) => Route::Message,
         ("POST", ["cluster", "join"]) => Route::Join,
         ("GET", ["cluster", "database-key"]) => Route::DatabaseKey,
+        ("GET", ["cluster", "database-keys"]) => Route::DatabaseKeys,
         ("POST", ["shutdown"]) => Route::Shutdown,
         _ => return None,
     })

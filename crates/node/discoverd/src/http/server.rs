@@ -231,6 +231,7 @@ impl RequestContext {
             Route::Shutdown => raft::shutdown(self).await,
             Route::Join => admission::join(self, request).await,
             Route::DatabaseKey => admission::database_key(self),
+            Route::DatabaseKeys => admission::database_keys(self),
             Route::Message => Ok(response::not_found()),
         }
     }
