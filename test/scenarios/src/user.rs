@@ -5,16 +5,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use flynn_harness::Host;
 
 use crate::Platform;
 
 /// Timeout of a shell command, so that a hang is reported with its command line.
 const SHELL_TIMEOUT_SECS: &str = "300";
 
-/// A user on the cluster's first host, with a separate home directory.
+/// A user on a host of the cluster, with a separate home directory.
 #[derive(Debug)]
 pub struct User<'a> {
-    platform: &'a Platform,
+    host: Host<'a>,
     home: PathBuf,
 }
 
@@ -35,15 +36,20 @@ impl CommandOutput {
 impl<'a> User<'a> {
     /// Adds the cluster with the command that bootstrap prints last.
     pub fn at(platform: &'a Platform) -> anyhow::Result<Self> {
+        Self::on(platform, platform.cluster.host(0))
+    }
+
+    /// Like [`Self::at`], on another host than the first.
+    pub fn on(platform: &'a Platform, host: Host<'a>) -> anyhow::Result<Self> {
         let home = platform.cluster.dir().join("person");
         std::fs::create_dir_all(&home).context("make a home")?;
-        let user = Self { platform, home };
-        let line = platform.cluster.host(0).output(["flynn-host", "cli-add-command"])?;
+        let user = Self { host, home };
+        let line = host.output(["flynn-host", "cli-add-command"])?;
         let words = line.trim().strip_prefix("flynn ").with_context(|| format!("{line:?} is no command of flynn"))?;
         let added = user.flynn(words.split(' '))?;
         ensure!(added.status == 0, "{line}: {added:?}");
         // curl, which git uses, resolves all subdomains of `localhost` to loopback.
-        let resolve = format!("{}:443:{}", Platform::domain("git"), platform.cluster.host(0).ip());
+        let resolve = format!("{}:443:{}", Platform::domain("git"), host.ip());
         let status = user.shell(&user.home, &format!("git config --global http.curloptResolve {resolve}"))?.status()?;
         ensure!(status.success(), "git config: {status}");
         Ok(user)
@@ -51,7 +57,7 @@ impl<'a> User<'a> {
 
     /// A command line of the client.
     pub fn command<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<Command> {
-        let mut command = self.platform.cluster.host(0).command_in("flynn")?;
+        let mut command = self.host.command_in("flynn")?;
         command.args(words).env("HOME", &self.home);
         Ok(command)
     }
@@ -59,18 +65,18 @@ impl<'a> User<'a> {
     /// Starts a client command in the background.
     pub fn start<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<BackgroundCommand<'a>> {
         // Print the client's pid inside the host, because our child is nsenter.
-        let mut command = self.platform.cluster.host(0).command_in("sh")?;
+        let mut command = self.host.command_in("sh")?;
         command.args(["-c", "echo $$; exec flynn \"$@\"", "sh"]).args(words).env("HOME", &self.home);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("run nsenter")?;
         let mut lines = BufReader::new(child.stdout.take().context("an output")?).lines();
         let id = lines.next().context("a first line")??;
-        Ok(BackgroundCommand { platform: self.platform, child, id, lines })
+        Ok(BackgroundCommand { host: self.host, child, id, lines })
     }
 
     /// Builds a shell command that runs in a directory, merges stderr into stdout, and times out after
     /// [`SHELL_TIMEOUT_SECS`].
     pub fn shell(&self, dir: &Path, line: &str) -> anyhow::Result<Command> {
-        let mut command = self.platform.cluster.host(0).command_in("timeout")?;
+        let mut command = self.host.command_in("timeout")?;
         let line = format!("exec 2>&1; cd {}; {line}", dir.display());
         command.args([SHELL_TIMEOUT_SECS, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
         Ok(command)
@@ -78,7 +84,7 @@ impl<'a> User<'a> {
 
     /// A shell's command line in a pseudo-terminal.
     pub fn in_terminal(&self, line: &str) -> anyhow::Result<Command> {
-        let mut command = self.platform.cluster.host(0).command_in("script")?;
+        let mut command = self.host.command_in("script")?;
         command.args(["-qec", line, "/dev/null"]).env("HOME", &self.home).env("TERM", "xterm").env("SHELL", "/bin/sh");
         Ok(command)
     }
@@ -109,7 +115,7 @@ impl<'a> User<'a> {
 /// A client command that runs in the background.
 #[derive(Debug)]
 pub struct BackgroundCommand<'a> {
-    platform: &'a Platform,
+    host: Host<'a>,
     child: Child,
     id: String,
     lines: Lines<BufReader<ChildStdout>>,
@@ -123,7 +129,7 @@ impl BackgroundCommand<'_> {
 
     /// Sends it a signal, such as `INT`.
     pub fn signal(&self, name: &str) -> anyhow::Result<()> {
-        self.platform.cluster.host(0).output(["kill", &format!("-{name}"), &self.id]).map(drop)
+        self.host.output(["kill", &format!("-{name}"), &self.id]).map(drop)
     }
 
     /// Waits until it exits, and returns the exit status.

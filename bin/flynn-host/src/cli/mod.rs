@@ -14,6 +14,7 @@ mod hosts;
 mod jobs;
 mod join;
 mod patch;
+mod recover;
 mod remove;
 mod rotate_secret;
 mod run;
@@ -77,6 +78,8 @@ enum Command {
     Drain(drain::Drain),
     /// Remove a drained or dead host from the cluster
     Remove(remove::Remove),
+    /// Continue with this host alone, after most hosts are gone for good
+    Recover(recover::Recover),
     /// Update the operating system of one host after the other
     Patch(patch::Patch),
     /// List the hosts of the cluster
@@ -201,6 +204,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Status(command) => block_on(command.run()),
         Command::Drain(command) => block_on(command.run()),
         Command::Remove(command) => block_on(command.run()),
+        Command::Recover(command) => block_on(command.run()),
         Command::Patch(command) => block_on(command.run()),
         Command::List => block_on(hosts::list()),
         Command::Ps(command) => block_on(command.run()),

@@ -126,10 +126,7 @@ impl Node {
         let cluster = flynn_update::Cluster::new(client.clone(), settings.auth_key.clone());
         let releases =
             flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer), host.identities());
-        let patches = patch_api::router(patch_commands(settings), host.identities());
-        let api =
-            releases.merge(patches).merge(flynn_membership::api::router(Arc::clone(&membership), host.identities()));
-        let api = flynn_membership::api::for_members(host.router().merge(host.guard(api)), membership);
+        let api = host_api(settings, &host, &discoverd, &membership, releases);
         for listener in sockets.http {
             serve(listener, api.clone(), &stop)?;
         }
@@ -144,7 +141,7 @@ impl Node {
         let disk = disk::watch(Arc::clone(&host), volumes.clone(), logs.clone(), Arc::clone(settings));
         tokio::spawn(stop.clone().run_until_cancelled_owned(disk));
         let cluster = flynn_lifecycle::Cluster::new(client.clone(), settings.auth_key.clone());
-        let removed = follow_lifecycle(settings, &cluster, &discoverd, &client, &stop);
+        let removed = follow_lifecycle(settings, &cluster, &discoverd, membership, &client, &stop);
         let monitor = flynn_repair::monitor(
             flynn_repair::Cluster::new(client.clone(), settings.auth_key.as_ref().map(|key| key.expose().clone())),
             discovery::own_instance(settings, settings.options.http_port),
@@ -200,6 +197,7 @@ fn follow_lifecycle(
     settings: &Settings,
     cluster: &flynn_lifecycle::Cluster,
     discoverd: &Discoverd,
+    membership: Arc<Membership>,
     client: &Client,
     stop: &CancellationToken,
 ) -> CancellationToken {
@@ -210,10 +208,34 @@ fn follow_lifecycle(
     let removed = CancellationToken::new();
     let (removal, signal) = (removal::wait_until_removed(discoverd.clone(), client.clone()), removed.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-        removal.await;
+        tokio::select! {
+            () = removal => {}
+            () = membership.wait_until_left_behind() => {}
+        }
         signal.cancel();
     }));
     removed
+}
+
+/// Adds the endpoints of the other crates to those of the host.
+fn host_api(
+    settings: &Settings,
+    host: &Arc<Host>,
+    discoverd: &Discoverd,
+    membership: &Arc<Membership>,
+    releases: axum::Router,
+) -> axum::Router {
+    let daemon = flynn_recovery::api::Daemon {
+        discoverd: discoverd.clone(),
+        membership: Arc::clone(membership),
+        own_address: (settings.external_ip, DISCOVERD_PORT).into(),
+        state_dir: settings.state_dir.clone(),
+    };
+    let others = releases
+        .merge(patch_api::router(patch_commands(settings), host.identities()))
+        .merge(flynn_membership::api::router(Arc::clone(membership), host.identities()))
+        .merge(flynn_recovery::api::router(daemon, host.identities()));
+    flynn_membership::api::for_members(host.router().merge(host.guard(others)), Arc::clone(membership))
 }
 
 fn patch_commands(settings: &Settings) -> patch_api::Commands {
@@ -294,6 +316,7 @@ async fn start_discoverd(
     if let Some(seconds) = settings.options.replace_voters_after {
         config.timing.replace_after = Duration::from_secs(seconds);
     }
+    flynn_recovery::api::prepare_discovery(&settings.state_dir, &config).await.context("continue the recovery")?;
     let listeners: Result<_, _> = listeners.into_iter().map(tokio::net::TcpListener::from_std).collect();
     Discoverd::start(config, listeners?).await.context("start discoverd")
 }

@@ -53,7 +53,8 @@ pub(super) async fn wait_until_removed(discoverd: Discoverd, client: Client) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let is_member = discoverd.members().is_some_and(|members| members.contains_key(&discoverd.node_id()));
-            let others = if is_member { Vec::new() } else { discoverd.member_addresses() };
+            // Two hosts that return after a recovery elect a leader of their own, and the survivor is silent to them.
+            let others = if is_member { discoverd.silent_member_addresses() } else { discoverd.member_addresses() };
             let copies = others.into_iter().map(async |address| {
                 let client = Client::from_list(&format!("http://{address}")).ok()?.with_retry_timeout(Duration::ZERO);
                 client.document::<Absences>(roster::SERVICE).read().await.ok()?

@@ -88,6 +88,21 @@ pub(crate) fn takeover(before: &ClusterState, me: &Instance, peers: &Peers<'_>) 
     Some(ClusterState { deposed, ..next_generation(before, me, sync, asyncs) })
 }
 
+/// Returns the generation in which `survivor` is a singleton, whatever its role was. Only an operator may decide this: commits
+/// that the survivor lacks are given up. The peer accepts others again like any singleton that is scaled out.
+pub fn continue_alone(before: &ClusterState, survivor: Instance, at: GoTime) -> ClusterState {
+    ClusterState {
+        // The lost peers may have declared one more generation than the survivor's host has heard of.
+        generation: before.generation + 2,
+        singleton: true,
+        freeze: Some(Freeze { frozen_at: at, reason: SINGLETON_FREEZE.to_owned() }),
+        primary: Some(survivor),
+        tunables: before.tunables.clone(),
+        other: before.other.clone(),
+        ..ClusterState::default()
+    }
+}
+
 /// Whether a freeze is only that of a singleton which now has the peers of a whole cluster. A single other peer is the
 /// check of a deployment, and leaves again.
 pub(crate) fn is_scaled_out(cluster: &ClusterState, peers: &Peers<'_>) -> bool {

@@ -41,6 +41,7 @@ mod volume;
 
 use std::time::Duration;
 
+pub use declare::continue_alone;
 pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, Views};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};
 pub use health::{Unhealthy, health};

@@ -33,5 +33,6 @@ mod runtime;
 pub use self::http::{Audience, rules};
 pub use admission::Admission;
 pub use config::{Config, Timing, Trust};
+pub use consensus::continue_alone;
 pub use replica::{EventKinds, RegistryHandle, SUBSCRIBER_QUEUE, SharedEvent, Subscription, SubscriptionError};
 pub use runtime::{Discoverd, StartError};

@@ -129,9 +129,13 @@ impl Discoverd {
 
     /// Returns the host id of each member by its node id, or `None` while no leader is known.
     pub fn members(&self) -> Option<BTreeMap<u64, String>> {
-        let status = self.node.status.borrow();
-        let members = status.view.members.iter().map(|(id, member)| (*id, member.host.clone()));
-        status.leader.is_some().then(|| members.collect())
+        let has_leader = self.node.status.borrow().leader.is_some();
+        has_leader.then(|| self.stored_members())
+    }
+
+    /// Like [`Self::members`], from this node's disk.
+    pub fn stored_members(&self) -> BTreeMap<u64, String> {
+        self.node.status.borrow().view.members.iter().map(|(id, member)| (*id, member.host.clone())).collect()
     }
 
     /// Returns the id that this node's store has.

@@ -93,7 +93,21 @@ fn stateless(view: &View, kind: &str) -> Option<Vec<Restart>> {
     let mut releases = BTreeSet::new();
     let mut found = starts(jobs(view, CONTROLLER_APP, kind));
     found.retain(|start| releases.insert(start.job.job.meta(metadata::RELEASE).to_owned()));
+
+    // Every host has a scheduler, but the survivor of a cluster may never have had a controller.
+    if found.is_empty() && kind == CONTROLLER {
+        found.extend(starts(jobs(view, CONTROLLER_APP, SCHEDULER)).into_iter().find_map(as_controller));
+    }
     Some(found)
+}
+
+/// Turns a scheduler into a controller of the same release. They differ only in their subcommand.
+fn as_controller(mut restart: Restart) -> Option<Restart> {
+    let job = &mut restart.job.job;
+    *job.config.args.iter_mut().find(|word| *word == SCHEDULER)? = "controller".to_owned();
+    job.metadata.insert(metadata::TYPE.to_owned(), CONTROLLER.to_owned());
+    job.config.env.insert("FLYNN_PROCESS_TYPE".to_owned(), CONTROLLER.to_owned());
+    Some(restart)
 }
 
 /// The volume that outlives the job.

@@ -98,6 +98,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
         flynn_update::api::rules(),
         flynn_lifecycle::patch_api::rules(),
         flynn_membership::api::rules(),
+        flynn_recovery::api::rules(),
     ];
     let is_member = !matches!(caller, Caller::Stranger | Caller::AppJob(_));
     let mut probes = Vec::new();

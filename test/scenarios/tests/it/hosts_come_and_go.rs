@@ -200,7 +200,7 @@ impl Operator<'_> {
 }
 
 /// Waits until a removed host has stopped its jobs and forgotten its cluster.
-fn wait_until_retired(host: Host<'_>) {
+pub(crate) fn wait_until_retired(host: Host<'_>) {
     let check = format!(
         "test -e /etc/flynn/removed.txt -a ! -e {}/state/discoverd.redb && ! grep -s containerinit /proc/[0-9]*/comm && ! ip link show flynnbr0",
         host.dir().display()

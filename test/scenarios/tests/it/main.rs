@@ -48,6 +48,7 @@ mod releases_do_not_come_up;
 mod servers_are_checked;
 mod servers_are_installed;
 mod streams_survive_restarts;
+mod survivors_recover;
 mod the_production_guide_works;
 mod three_hosts_are_one_cluster;
 mod users_push_code;

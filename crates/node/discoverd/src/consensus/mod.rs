@@ -7,6 +7,7 @@ mod engine;
 mod log_store;
 mod network;
 mod open;
+mod recovery;
 mod state_machine;
 mod writer;
 
@@ -15,6 +16,7 @@ use std::io::Cursor;
 pub(crate) use engine::{Consensus, ConsensusView, WriteError};
 pub(crate) use network::{Rpc, RpcReply};
 pub(crate) use open::{OpenError, OpenMode};
+pub use recovery::continue_alone;
 use serde::{Deserialize, Serialize};
 
 use crate::registry::{Command, Reply};

@@ -1,0 +1,17 @@
+//! `flynn-host recover`: makes the survivor of a cluster that has lost its majority a cluster of one host.
+//!
+//! The daemon's part ([`api`]) gives the host a new secret and a Raft cluster of its own. The command's part ([`Survivor`])
+//! lists the [`Losses`], and then promotes the database, restarts the platform and gives up the data of the lost hosts.
+//!
+//! **Invariant:** the lost hosts are locked out before the survivor changes anything.
+//! **Invariant:** every step is safe to repeat, and the daemon remembers an unfinished recovery.
+
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod losses;
+mod steps;
+mod survivor;
+
+pub use losses::Losses;
+pub use survivor::Survivor;

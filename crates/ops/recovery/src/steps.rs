@@ -1,0 +1,133 @@
+//! The steps from a host without a majority to a working cluster of one.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use axum::http::Method;
+use flynn_controller_client::Client as Controller;
+use flynn_types::controller::{JobState, Release};
+use flynn_types::roster::Absence;
+use flynn_types::sirenia::ClusterState;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::api::PATH;
+use crate::survivor::POSTGRES;
+use crate::{Losses, Survivor};
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+impl Survivor {
+    /// Passes the name of each step to `report`, and returns the data that was given up.
+    pub async fn recover(&self, mut report: impl FnMut(&str)) -> anyhow::Result<Losses> {
+        report("locking the lost hosts out");
+        self.api.send(Method::POST, PATH).await?;
+        retry(async || self.remove_lost_hosts().await).await?;
+
+        report("making this host's database the only one");
+        retry(async || self.promote_database().await).await?;
+
+        report("starting the platform");
+        let repair =
+            flynn_repair::Cluster::new(self.discoverd.clone(), self.host_key.as_ref().map(|key| key.expose().clone()));
+        flynn_repair::fix(&repair, flynn_repair::Fix { min_hosts: 1, dry_run: false }, &mut report).await?;
+        let cluster = flynn_update::Cluster::new(self.discoverd.clone(), self.host_key.clone());
+        let controller = retry(async || Ok(cluster.controller().await?)).await?;
+
+        report("giving up the data of the lost hosts");
+        let losses = retry(async || self.losses().await).await?;
+        retry(async || self.delete_files(&controller, &losses.files).await).await?;
+        retry(async || self.give_up_peers(&controller).await).await?;
+
+        report("waiting until the cluster is healthy");
+        retry(async || cluster.check_health().await.map_err(anyhow::Error::msg)).await?;
+        self.api.send(Method::DELETE, PATH).await?;
+        Ok(losses)
+    }
+
+    async fn remove_lost_hosts(&self) -> anyhow::Result<()> {
+        let cluster = flynn_lifecycle::Cluster::new(self.discoverd.clone(), self.host_key.clone());
+        let change = cluster.change_roster(|roster| {
+            for (node, host) in &self.situation.lost_nodes {
+                roster.absences.absent.insert(host.clone(), Absence::Removed);
+                roster.absences.removed_nodes.insert(*node);
+            }
+            roster.patch = None;
+        });
+        change.await?;
+
+        // No other host could take the jobs of a drain, and the monitor would wait for the others before each repair.
+        self.host.undrain().await?;
+        self.discoverd.document(flynn_repair::SERVICE).update(|_| Some(json!({"enabled": true, "hosts": 1}))).await?;
+        Ok(())
+    }
+
+    async fn promote_database(&self) -> anyhow::Result<()> {
+        // A singleton that finds two other peers would take them for new hosts, and wait for them.
+        let registered = self.discoverd.instances(POSTGRES).await?;
+        ensure!(registered.iter().all(|peer| self.runs(peer)), "peers of other hosts are still registered");
+
+        let document = self.discoverd.document::<ClusterState>(POSTGRES);
+        let state = document.read().await?.context("the database has no state")?;
+        if !state.value.singleton {
+            let (_, peer) = self.own_peer(&state.value).context("the database's state has no peer on this host")?;
+            let alone = flynn_sirenia::continue_alone(&state.value, peer.clone(), chrono::Utc::now().into());
+            document.compare_and_set(state.index, alone).await?;
+        }
+        Ok(())
+    }
+
+    /// Files without content would fail every backup, and keep their apps from being pushed again.
+    async fn delete_files(&self, controller: &Controller, files: &[String]) -> anyhow::Result<()> {
+        let Release { env, .. } = controller.current_release("blobstore").await?;
+        let key = env.get("BLOBSTORE_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
+        let blobstore = self.discoverd.http("http://blobstore.discoverd").with_basic_auth(key);
+
+        for name in files {
+            let path =
+                name.split('/').map(|part| flynn_http::path_segment(part).to_string()).collect::<Vec<_>>().join("/");
+            match blobstore.send(Method::DELETE, &path).await {
+                Err(err) if err.status() == Some(404) => {}
+                deleted => deleted.with_context(|| format!("delete {name}"))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Scales the database to one peer. `flynn cluster scale-out` later adds peers with new volumes.
+    async fn give_up_peers(&self, controller: &Controller) -> anyhow::Result<()> {
+        // Until the scheduler has given up the lost peers, it might stop the survivor's instead.
+        let mut peers = controller.jobs(POSTGRES).await?;
+        peers.retain(|job| job.kind == POSTGRES && matches!(job.state, Some(JobState::Starting | JobState::Up)));
+        let [peer] = &peers[..] else { anyhow::bail!("the controller lists {} running peers", peers.len()) };
+        ensure!(peer.host_id == self.id, "the controller lists a peer on {}", peer.host_id);
+
+        let mut formation =
+            controller.counts(POSTGRES, &peer.release_id).await?.context("the database has no formation")?;
+        if formation.processes.insert(POSTGRES.to_owned(), 1) != Some(1) {
+            controller.force_formation(&formation).await?;
+        }
+
+        // A job that still waits for its lost volume would start here with a new one.
+        let formation = controller.formation(POSTGRES, &peer.release_id).await?.unwrap_or_default();
+        ensure!(formation.pending_scale_request.is_none(), "the scheduler has not scaled the database yet");
+        for volume in controller.app_volumes(POSTGRES).await? {
+            if self.lost_hosts().contains(volume.host_id.as_str()) && volume.decommissioned_at.is_none() {
+                controller.decommission_volume(POSTGRES, &volume.id).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Each step depends on components that are still noticing the previous one.
+async fn retry<T>(step: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    loop {
+        match step().await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_DELAY).await,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Two of three hosts are gone for good.
+
+use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, Report, User, busybox, server};
+use serde_json::json;
+
+use crate::hosts_come_and_go::wait_until_retired;
+use crate::users_push_code::{Repository, assert_contains};
+
+const COUNT_ORDERS: &str = "flynn pg psql -- -Atc 'SELECT count(*) FROM orders'";
+
+/// In the order of replication.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Primary,
+    Sync,
+    Async,
+}
+
+#[test]
+fn the_host_of_the_primary_becomes_a_cluster_that_grows_again() {
+    lose_all_but(Role::Primary);
+}
+
+#[test]
+fn the_host_of_the_sync_becomes_a_cluster_that_grows_again() {
+    lose_all_but(Role::Sync);
+}
+
+#[test]
+fn the_host_of_the_async_becomes_a_cluster_that_grows_again() {
+    lose_all_but(Role::Async);
+}
+
+fn three_of_five_hosts() -> Platform {
+    let args = vec!["--peer-ips".to_owned(), "10.99.0.11,10.99.0.12,10.99.0.13".to_owned()];
+    let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
+    let options = ClusterOptions { hosts: 5, daemon, start_daemons: false, ..ClusterOptions::default() };
+    let platform = Platform::on(Cluster::up(options).unwrap()).unwrap();
+    platform.cluster.hosts().skip(3).for_each(|host| host.kill().unwrap());
+    platform.cluster.start_daemons().unwrap();
+    platform.bootstrap().unwrap();
+    platform
+}
+
+/// Starts an app that has a volume on each host.
+fn start_diary(platform: &Platform) {
+    let app = platform.create_app("diary").unwrap();
+    let mut web = Platform::web(&app, &server("diary"));
+    web["volumes"] = json!([{"path": "/data"}]);
+    let release = platform.release_of(&app, busybox(), web).unwrap();
+    platform.set_release(&app, &release).unwrap();
+    platform.scale(&app, &release, "web", 3).unwrap();
+}
+
+fn lose_all_but(role: Role) {
+    let platform = three_of_five_hosts();
+    let cluster = &platform.cluster;
+    let peers = Report::wait_until_replicated(cluster.host(0)).unwrap().peers;
+    let survivor = cluster.host_named(&peers[role as usize].host).unwrap();
+    let lost: Vec<_> = cluster.hosts().take(3).filter(|host| host.id() != survivor.id()).collect();
+    platform.use_router_of(cluster.hosts().position(|host| host.id() == survivor.id()).unwrap());
+
+    let user = User::on(&platform, survivor).unwrap();
+    let shop = Repository::new(&platform, &user, "shop");
+    shop.commit("index.html", "before");
+    shop.run("flynn create shop; flynn resource add postgres; git push flynn main");
+    shop.run("flynn pg psql -- -c 'CREATE TABLE orders AS SELECT generate_series(1, 1000) n'");
+    start_diary(&platform);
+    leave_the_code_to_the_other_hosts(&shop, survivor);
+    assert_contains(&shop.refused("flynn-host recover --yes"), &["nothing was changed", "still has a majority"]);
+
+    lost.iter().for_each(|host| host.kill().unwrap());
+    recover(&shop, survivor, role);
+
+    assert_eq!(shop.run(COUNT_ORDERS).trim(), "1000");
+    shop.run("flynn pg psql -- -c 'INSERT INTO orders VALUES (1001)'; flynn cluster backup --file ../backup.tar");
+    shop.commit("index.html", "after");
+    shop.run("git push flynn main");
+    platform.wait_for_response("shop", "after", CHANGE_TIMEOUT).unwrap();
+
+    cluster.hosts().skip(3).for_each(|host| host.start().unwrap());
+    shop.run(Report::wait_for_warning(survivor, "has a single peer").unwrap().command());
+    Report::wait_until_replicated(survivor).unwrap();
+    Report::wait_until_warning_is_gone(survivor, "has a single peer").unwrap();
+
+    // Together, the two would be a majority of the old cluster.
+    for host in &lost {
+        host.boot().unwrap();
+        host.launch_daemon().unwrap();
+    }
+    lost.iter().copied().for_each(wait_until_retired);
+    let report = Report::wait_until_replicated(survivor).unwrap();
+    assert_eq!(report.hosts_in("active"), [survivor.id().as_str(), "host4", "host5"]);
+    assert_eq!(shop.run(COUNT_ORDERS).trim(), "1001");
+    platform.wait_for_response("shop", "after", CHANGE_TIMEOUT).unwrap();
+    platform.cluster.down().unwrap();
+}
+
+/// Each file is on two of the three hosts, by chance. This makes the worst case certain, and waits until all peers know it.
+fn leave_the_code_to_the_other_hosts(shop: &Repository<'_>, survivor: Host<'_>) {
+    let forget = format!(
+        "DELETE FROM copies USING volumes WHERE copies.volume_id = volumes.volume_id AND host = '{}'",
+        survivor.id()
+    );
+    shop.run(&format!("flynn -a blobstore pg psql -- -c \"{forget}\""));
+
+    let caught_up = wait_until(CHANGE_TIMEOUT, "no peer lags", || {
+        let (_, status) = shop.attempt("flynn-host status");
+        if status.matches(" 0 bytes").count() == 3 { Ok(()) } else { Err(status) }
+    });
+    caught_up.unwrap();
+}
+
+#[expect(clippy::print_stderr, reason = "shown when the test fails")]
+fn recover(shop: &Repository<'_>, survivor: Host<'_>, role: Role) {
+    let advice = Report::wait_for_warning(survivor, "no majority").unwrap();
+    let preview = shop.refused(&format!("echo no | {}", advice.command()));
+    eprintln!("{preview}");
+    assert_contains(
+        &preview,
+        &["diary: the volume /data of web", "shop: its code", "shop: its git repository", "nothing was changed"],
+    );
+    assert_eq!(preview.contains("shop: perhaps the latest rows"), role == Role::Async, "{preview}");
+
+    match role {
+        Role::Primary => {
+            let interrupted = "flynn-host recover --yes >../steps & until grep -q 'the only one' ../steps; do sleep 0.1; done; kill $!";
+            shop.run(interrupted);
+        }
+        // A disaster may well take the survivor's power too.
+        Role::Sync => {
+            survivor.kill().unwrap();
+            survivor.start().unwrap();
+        }
+        Role::Async => {}
+    }
+
+    let output = shop.run(&format!("echo yes | {}", advice.command()));
+    eprintln!("{output}");
+    assert_contains(&output, &["is now a cluster of one host", "shop: its code", "diary: the volume"]);
+    Report::wait_until_warning_is_gone(survivor, "no majority").unwrap();
+}
