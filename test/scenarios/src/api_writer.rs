@@ -35,6 +35,8 @@ pub struct ApiWriter<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct WriteLog {
     pub acknowledged: Vec<u64>,
+    /// The answers to the other writes.
+    pub failures: Vec<String>,
     /// The longest time between two acknowledged writes.
     pub longest_pause: Duration,
     /// The times between two acknowledged writes that exceed [`PAUSE_THRESHOLD`].
@@ -80,7 +82,10 @@ impl ApiWriter<'_> {
                     last = Instant::now();
                 }
                 // The outcome is unknown. Continue with the next number through the next router.
-                _ => router_host = *router_hosts.next().expect("there is a host"),
+                failure => {
+                    self.written().failures.push(format!("{failure:?}"));
+                    router_host = *router_hosts.next().expect("there is a host");
+                }
             }
             std::thread::sleep(WRITE_INTERVAL + self.platform.client_delay);
         }

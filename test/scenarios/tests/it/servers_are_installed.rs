@@ -3,6 +3,9 @@
 use flynn_documents::blocks;
 use flynn_harness::wait_until;
 use flynn_scenarios::{CHANGE_TIMEOUT, Servers, User, under_load};
+use flynn_types::image::Artifact;
+use http::Method;
+use serde_json::Value;
 
 use crate::users_push_code::{Repository, assert_contains};
 
@@ -78,6 +81,8 @@ fn an_operator_installs_updates_pins_and_removes_flynn() {
         run(&format!("export HOME=$PWD; cp {FIRST}/flynn-linux-x86_64 client; ./client update; ./client version"));
     assert_eq!(updated, format!("Updated from {FIRST} to {SECOND}\n{SECOND}\n"));
 
+    old_releases_are_deleted(&servers, &app);
+
     let question = refused(&format!("{installer} --remove"));
     assert_contains(&question, &["postgres of the app shop", "/var/lib/flynn/volumes/", "nothing was removed"]);
     platform.wait_for_response("shop", "second", CHANGE_TIMEOUT).unwrap();
@@ -88,6 +93,28 @@ fn an_operator_installs_updates_pins_and_removes_flynn() {
         ""
     );
     servers.platform.cluster.down().unwrap();
+}
+
+/// The app's first push was built on the stack of the first release.
+fn old_releases_are_deleted(servers: &Servers, app: &Repository<'_>) {
+    let third = "v20270301.0";
+    servers.release(third).unwrap();
+    servers.run(0, &format!("flynn-host update --tarball {third}/flynn-{third}.tar")).unwrap();
+
+    let pruned = wait_until(CHANGE_TIMEOUT, "the first release is deleted", || {
+        let files = servers.run(0, "find /var/lib/flynn/releases").unwrap();
+        if files.contains(FIRST) { Err(files) } else { Ok(files) }
+    });
+    assert_contains(&pruned.unwrap(), &[&format!("{SECOND}/flynn-host"), &format!("{third}/flynn-host")]);
+
+    let releases = servers.platform.call(Method::GET, "/apps/shop/releases", Value::Null).unwrap();
+    for id in releases.as_array().unwrap().iter().filter_map(|release| release["artifacts"][0].as_str()) {
+        let stack = servers.platform.call(Method::GET, &format!("/artifacts/{id}"), Value::Null).unwrap();
+        for layer in serde_json::from_value::<Artifact>(stack).unwrap().mountspecs() {
+            servers.run(0, &format!("test -e {}", layer.url.trim_start_matches("file://"))).unwrap();
+        }
+    }
+    assert_contains(&app.run("flynn-host status"), &["Release signed until: 20"]);
 }
 
 #[test]
