@@ -1,5 +1,5 @@
 //! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files and the key of the
-//! controller's database to a cluster backup (`docs/blobstore.md`).
+//! controller's database to a cluster backup (`docs/internals/storage.md`).
 
 mod lock_watch;
 

@@ -18,7 +18,7 @@ pub use id_map::IdMap;
 /// Paths and contents of the pages that show every `flynn` command with its output: the manual, and the commands it
 /// omits.
 pub const CLIENT_PAGES: [(&str, &str); 2] = [
-    ("docs/commands.md", include_str!("../../../docs/commands.md")),
+    ("docs/reference/commands.md", include_str!("../../../docs/reference/commands.md")),
     ("test/documents/client.md", include_str!("../client.md")),
 ];
 

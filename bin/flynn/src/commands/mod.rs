@@ -212,7 +212,10 @@ mod tests {
             verbs(&usage, Vec::new()).into_iter().map(|verb| (command.name, verb.join(" ")))
         });
         let missing: Vec<_> = all.filter(|verb| !typed.contains(verb)).collect();
-        assert!(missing.is_empty(), "docs/commands.md or test/documents/client.md must show these: {missing:?}");
+        assert!(
+            missing.is_empty(),
+            "docs/reference/commands.md or test/documents/client.md must show these: {missing:?}"
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Logins at registries for an app's builds (`docs/building.md`).
+//! Logins at registries for an app's builds (`docs/apps/dockerfiles.md`).
 
 use std::process::Stdio;
 

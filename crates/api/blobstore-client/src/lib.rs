@@ -1,4 +1,4 @@
-//! The client of the blob store (`docs/blobstore.md`).
+//! The client of the blob store (`docs/internals/storage.md`).
 //!
 //! Names are paths, such as `/repos/one.tar`. Most files can be read without a key; everything else needs
 //! `BLOBSTORE_KEY`.

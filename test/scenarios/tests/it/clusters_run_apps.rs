@@ -17,7 +17,7 @@ fn deploy(platform: &Platform, app: &App, release: &Release) {
     assert!(load.succeeded > 10 && load.failed.is_empty(), "{load:?}");
 }
 
-/// An app with a release, by the requests of `docs/local-cluster.md`.
+/// An app with a release, by the requests of `docs/getting-started/local-cluster.md`.
 fn create_with_curl(platform: &Platform) -> anyhow::Result<(App, Release)> {
     let app: App = serde_json::from_value(platform.curl("POST", "/apps", &json!({"name": "shop"}))?)?;
     let artifact = platform.curl("POST", "/artifacts", &serde_json::to_value(busybox())?)?;

@@ -12,10 +12,10 @@ const DOCUMENTS_VAR: &str = "FLYNN_DOCUMENTS";
 
 /// The guides for app developers, in reading order.
 const GUIDES: [(&str, &str); 4] = [
-    ("docs/first-app.md", include_str!("../../../../docs/first-app.md")),
-    ("docs/cli.md", include_str!("../../../../docs/cli.md")),
-    ("docs/deploy.md", include_str!("../../../../docs/deploy.md")),
-    ("docs/configure.md", include_str!("../../../../docs/configure.md")),
+    ("docs/getting-started/first-app.md", include_str!("../../../../docs/getting-started/first-app.md")),
+    ("docs/getting-started/cli.md", include_str!("../../../../docs/getting-started/cli.md")),
+    ("docs/apps/deploy.md", include_str!("../../../../docs/apps/deploy.md")),
+    ("docs/apps/configure.md", include_str!("../../../../docs/apps/configure.md")),
 ];
 
 /// Prefixes of the lines to skip. The test already has a client and a cluster, but no login server, cron or external

@@ -9,7 +9,7 @@ use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on};
 
 use crate::users_push_code::{Repository, assert_contains};
 
-const PAGE: &str = include_str!("../../../../docs/blobstore.md");
+const PAGE: &str = include_str!("../../../../docs/operations/upgrading.md");
 /// Much shorter than the start of a job, so that no state of a deployment goes unseen.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -1,4 +1,4 @@
-//! A year of a cluster under constant requests and writes, by the commands of `docs/hosts.md`.
+//! A year of a cluster under constant requests and writes, by the commands of `docs/operations/hosts.md`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::users_push_code::{Repository, assert_contains};
 
-const PAGE: &str = include_str!("../../../../docs/hosts.md");
+const PAGE: &str = include_str!("../../../../docs/operations/hosts.md");
 /// Serves the list of its starts from its volume.
 const DIARY: &str = "echo start >>/data/index.html; exec httpd -f -p 8080 -h /data";
 

@@ -55,7 +55,7 @@ fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
 
 /// Does the guide's steps after the backup, and returns the update's state when it has ended.
 fn update_step_by_step(servers: &Servers, version: &str) -> Value {
-    // The first host takes the way of docs/update.md instead.
+    // The first host takes the way of docs/operations/update.md instead.
     servers.install(0, version).unwrap();
     for host in [1, 2] {
         servers.run(host, &format!("install {version}/flynn-host /usr/local/bin; flynn-host download")).unwrap();

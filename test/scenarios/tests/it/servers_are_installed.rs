@@ -12,7 +12,7 @@ use crate::users_push_code::{Repository, assert_contains};
 pub(crate) const FIRST: &str = "v20270101.0";
 pub(crate) const SECOND: &str = "v20270201.0";
 
-const PRODUCTION_PAGE: &str = include_str!("../../../../docs/production.md");
+const PRODUCTION_PAGE: &str = include_str!("../../../../docs/operations/production.md");
 /// Lists everything that an installation could leave behind.
 const TRACES: &str = "find / -xdev -path /tmp -prune -o \\( ! -type d -o -name '*flynn*' \\) -print | sort; \
                       nft list ruleset; ip -brief link; cut -d ' ' -f 5 /proc/self/mountinfo";

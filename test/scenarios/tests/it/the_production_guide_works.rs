@@ -1,4 +1,4 @@
-//! An operator sets up three hosts by `docs/production.md`: its firewall first, then every command verbatim.
+//! An operator sets up three hosts by `docs/operations/production.md`: its firewall first, then every command verbatim.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use crate::files_move_to_buckets::forward_port;
 use crate::firewalls_allow_deployments::FIREWALL_RULES;
 use crate::users_push_code::{Repository, assert_contains};
 
-const PAGE: &str = include_str!("../../../../docs/production.md");
+const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 /// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`,
 /// downloads in `servers_are_installed`.
 const TRIED_ELSEWHERE: [&str; 3] = ["sudo zpool", "flynn-host daemon", "flynn-host download"];
