@@ -24,7 +24,7 @@ pub(crate) fn measure(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     table.note("registration seen on another node, ms, median", &format!("{:.1}", delays.median()), "-");
     table.bound("registration seen on another node, ms, 99th percentile", delays.quantile(0.99), 20.0);
     let share = runtime().block_on(cost(&cluster))?;
-    table.bound("10,000 instances kept alive: most of a core that a daemon takes, %", share, 10.0);
+    table.bound("10,000 instances kept alive: busiest daemon, % of a core", share, 10.0);
     cluster.down()
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         pull(&archive, out.path())?;
         theirs.push(started_at.elapsed().as_secs_f64());
     }
-    table.compare("image archive of 500 MB taken in, s", &ours, "podman pull", &theirs, 1.0);
+    table.compare("import of an image archive of 500 MB, s", &ours, "podman pull", &theirs, 1.0);
     Ok(())
 }
 

@@ -55,7 +55,8 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         missing += LINES - received;
     }
     let figures = format!("{:.0} ({:.0} to {:.0})", rates.median(), rates.quantile(0.0), rates.quantile(1.0));
-    table.note("log lines of 100 B per second, from a job to who follows", &figures, &format!("{missing} missed"));
+    table.note("log lines of 100 B per second, from a job to a reader", &figures, "-");
+    table.note("log lines that the reader missed, in all rounds", &missing.to_string(), "-");
     cluster.down()
 }
 

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod blobstore;
+mod chart;
 mod client;
 mod controller;
 mod discovery;
@@ -44,7 +45,7 @@ struct Cli {
     /// Rounds of each comparison
     #[arg(long, default_value_t = 15)]
     rounds: usize,
-    /// Writes the figures to docs/performance.md
+    /// Writes the figures to docs/performance.md, and draws its chart
     #[arg(long)]
     write: bool,
     /// Runs inside of a host: keeps instances alive at this address

@@ -22,7 +22,7 @@ pub(crate) fn idle(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             resident.push(rollup(pid, "Rss:")? / 1024.0);
         }
     }
-    table.bound("idle daemon of 3, most resident MB", resident.quantile(1.0), 40.0);
+    table.bound("largest of three idle daemons, resident MB", resident.quantile(1.0), 40.0);
     let client = client(cluster.host(0))?;
     let id = cluster.host(0).id();
     for _ in 0..JOBS {

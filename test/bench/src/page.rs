@@ -1,25 +1,64 @@
-//! Writes results into `docs/performance.md`, which has one section for each measurement.
+//! Writes results into `docs/performance.md`. Only the text between a section's two markers is replaced.
 
+use std::fmt::Write as _;
 use std::fs;
 
 use anyhow::Context as _;
 
+use crate::chart;
 use crate::table::Table;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md");
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance-router.svg");
 
-/// Replaces the section of a measurement, or adds it.
+/// The figures that open the page: a title, the start of the row that has the figure, and the unit.
+const HEADLINES: [(&str, &str, &str); 10] = [
+    ("From `git push` until a static site answers", "first push of a one-file app", "s"),
+    ("Deploying a new release of one job", "deploy of a new release", "s"),
+    ("Scaling an app to 200 jobs", "scale to 200 jobs", "s"),
+    ("HTTPS throughput of one router worker", "HTTPS, 100 B: requests", "requests/s"),
+    ("Pause of database writes when the primary's host dies", "loss of the primary's host", "s"),
+    ("Restarting 200 jobs after a power cut", "200 jobs run again", "s"),
+    ("Installing a cluster of three hosts", "bundle to a healthy cluster of 3", "s"),
+    ("Updating a cluster of three hosts", "update of three hosts", "s"),
+    ("Memory of the idle platform on one host", "idle platform, MB", "MB"),
+    ("Memory of each idle job", "memory of one of 1,000 idle jobs", "MB"),
+];
+
+/// Replaces or adds the section of a measurement, and updates the summary and the chart.
 pub(crate) fn write(name: &str, rounds: usize, table: &Table) -> anyhow::Result<()> {
     let body = format!("`script/bench --rounds {rounds} {name}` on {}.\n\n{}", hardware()?, table.markdown());
     let page = fs::read_to_string(PAGE).with_context(|| format!("read {PAGE}"))?;
-    fs::write(PAGE, with_section(&page, name, &body)).with_context(|| format!("write {PAGE}"))
+    let page = with_section(&page, name, &body);
+    let page = with_section(&page, "summary", &summary(&page)?);
+    fs::write(PAGE, &page).with_context(|| format!("write {PAGE}"))?;
+
+    let svg = chart::draw(&page).context("the page lacks a figure of the router's chart")?;
+    fs::write(CHART, svg).with_context(|| format!("write {CHART}"))
 }
 
 fn with_section(page: &str, name: &str, body: &str) -> String {
-    let heading = format!("\n## {name}\n");
-    let (before, rest) = page.split_once(&heading).unwrap_or((page, ""));
-    let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
-    format!("{before}{heading}\n{body}{after}")
+    let (begin, end) = (format!("<!-- begin {name} -->"), format!("<!-- end {name} -->"));
+    let section = format!("{begin}\n\n{body}\n{end}");
+    match (page.split_once(&begin), page.split_once(&end)) {
+        (Some((before, _)), Some((_, after))) => format!("{before}{section}{after}"),
+        _ => format!("{page}\n## {name}\n\n{section}\n"),
+    }
+}
+
+fn summary(page: &str) -> anyhow::Result<String> {
+    let mut text = "| Measurement | Flynn |\n| --- | --- |\n".to_owned();
+    for (title, label, unit) in HEADLINES {
+        let figure = figure(page, label).with_context(|| format!("the summary needs a row {label:?}"))?;
+        let _ = writeln!(text, "| {title} | {figure} {unit} |");
+    }
+    Ok(text)
+}
+
+/// Returns Flynn's figure, without its range, from the first row that starts with `label`.
+fn figure<'a>(page: &'a str, label: &str) -> Option<&'a str> {
+    let (_, row) = page.split_once(&format!("\n| {label}"))?;
+    row.split('|').nth(1)?.split_whitespace().next()
 }
 
 fn hardware() -> anyhow::Result<String> {
@@ -40,6 +79,14 @@ mod tests {
     #[test]
     fn measuring_one_part_again_keeps_the_figures_of_the_others() {
         let page = with_section(&with_section("# Page\n", "http", "1\n"), "http2", "2\n");
-        assert_eq!(with_section(&page, "http", "3\n"), "# Page\n\n## http\n\n3\n\n## http2\n\n2\n");
+        let page = page.replace("## http\n", "## Plain HTTP\n\nAn explanation.\n");
+        assert!(page.contains("\n1\n") && page.contains("\n2\n"));
+        assert_eq!(with_section(&page, "http", "3\n"), page.replace("\n1\n", "\n3\n"));
+    }
+
+    #[test]
+    fn the_committed_summary_shows_the_figures_of_the_page() {
+        let page = fs::read_to_string(PAGE).unwrap();
+        assert_eq!(with_section(&page, "summary", &summary(&page).unwrap()), page);
     }
 }

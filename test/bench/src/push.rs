@@ -52,14 +52,14 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             }
         }
     }
-    table.bound("push of a new app of one file to its answer, s", first.median(), 0.6);
-    table.bound("push of a change of it to its answer, s", change.median(), 0.6);
+    table.bound("first push of a one-file app until the app answers, s", first.median(), 0.6);
+    table.bound("second push of that app until the app answers, s", change.median(), 0.6);
     table.bound("platform's part of a build, s", build.median(), 2.0);
 
     let large = Site::new(&platform, &user, "large")?;
     large.run(LARGE)?;
-    table.bound("push of 300 MB in 20,000 files to its answer, s", large.push("one")?.0, 60.0);
-    table.bound("push of a change of one of them, s", large.push("two")?.0, 45.0);
+    table.bound("push of 300 MB in 20,000 files until the app answers, s", large.push("one")?.0, 60.0);
+    table.bound("push that changes one of these files, s", large.push("two")?.0, 45.0);
     platform.cluster.down()?;
     measure_languages(table)
 }

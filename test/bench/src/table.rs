@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use flynn_scenarios::Load;
 
+const HEADINGS: [&str; 5] = ["Measurement", "Flynn", "Compared with", "Ratio", "Goal and result"];
+
 /// Measurements of one thing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Series(Vec<f64>);
@@ -34,6 +36,9 @@ impl Series {
     }
 
     fn spread(&self) -> String {
+        if let [only] = self.0[..] {
+            return format!("{only:.1}");
+        }
         format!("{:.1} ({:.1} to {:.1})", self.median(), self.quantile(0.0), self.quantile(1.0))
     }
 }
@@ -99,16 +104,23 @@ impl Table {
         self.rows.extend(other.rows);
     }
 
+    /// Returns the table without its empty columns.
     pub(crate) fn markdown(&self) -> String {
-        let mut text = "| What | Flynn | Peer | Ratio | Goal |\n|---|---|---|---|---|\n".to_owned();
-        for row in &self.rows {
-            let _ = writeln!(text, "| {} |", row.join(" | "));
+        let head = HEADINGS.map(str::to_owned);
+        let rule = HEADINGS.map(|_| "---".to_owned());
+        let columns: Vec<_> =
+            (0..head.len()).filter(|column| self.rows.iter().any(|row| row[*column] != "-")).collect();
+
+        let mut text = String::new();
+        for row in [&head, &rule].into_iter().chain(&self.rows) {
+            let cells: Vec<_> = columns.iter().map(|column| row[*column].as_str()).collect();
+            let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
         text
     }
 
     pub(crate) fn render(&self) -> String {
-        let head = ["WHAT", "FLYNN", "PEER", "RATIO", "GOAL"].map(str::to_owned);
+        let head = HEADINGS.map(str::to_uppercase);
         let rows: Vec<_> = std::iter::once(&head).chain(&self.rows).collect();
         let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
         let widths: Vec<_> = (0..head.len()).map(width).collect();
