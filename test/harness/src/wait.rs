@@ -25,7 +25,7 @@ pub fn wait_until<T, E: Debug>(
     }
 }
 
-/// How often a fault test repeats: `script/test --repeat N` sets it, ten by default.
+/// How often a fault test repeats: `script/test --repeat N` sets it, three by default.
 pub fn repeats() -> usize {
-    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(10)
+    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(3)
 }

@@ -1,4 +1,4 @@
-//! The `zfs` provider, in the virtual machine tier: `FLYNN_TEST_ZFS=1`, with ZFS in the kernel.
+//! The `zfs` provider, which needs ZFS in the kernel. Only `script/test-vm` runs these tests; elsewhere they are skipped.
 
 use std::fs;
 use std::time::Duration;
@@ -7,19 +7,6 @@ use flynn_types::host::VolumeInfo;
 use flynn_volume::{ProviderChoice, ProviderKind, VolumeManager};
 
 use crate::support::{Dir, MIB, MemoryStore, file_layer, job, no_source};
-
-/// Whether these tests are enabled. Prints the reason if not.
-fn is_enabled() -> bool {
-    if std::env::var_os("FLYNN_TEST_ZFS").is_none() {
-        #[expect(clippy::print_stderr, reason = "a skipped test must be visible")]
-        {
-            eprintln!("not run: FLYNN_TEST_ZFS is not set; the virtual machine tier sets it");
-        }
-        return false;
-    }
-    assert!(std::path::Path::new("/dev/zfs").exists(), "FLYNN_TEST_ZFS is set, but the kernel has no ZFS");
-    true
-}
 
 /// Destroys a test's pool.
 struct Pool(String);
@@ -59,9 +46,6 @@ impl Drop for Pool {
 
 #[tokio::test]
 async fn volumes_snapshots_and_streams_between_two_pools() {
-    if !is_enabled() {
-        return;
-    }
     let dirs = [Dir::new(), Dir::new()];
     let pools = [Pool::new(), Pool::new()];
     let stores = [MemoryStore::new(), MemoryStore::new()];
@@ -100,9 +84,6 @@ async fn volumes_snapshots_and_streams_between_two_pools() {
 
 #[tokio::test]
 async fn a_pool_is_found_again_also_in_use_and_a_lost_dataset_stops_nothing() {
-    if !is_enabled() {
-        return;
-    }
     let dir = Dir::new();
     let pool = Pool::new();
     let store = MemoryStore::new();
@@ -136,9 +117,6 @@ async fn a_pool_is_found_again_also_in_use_and_a_lost_dataset_stops_nothing() {
 
 #[tokio::test]
 async fn a_pool_file_without_a_pool_is_left_alone() {
-    if !is_enabled() {
-        return;
-    }
     let dir = Dir::new();
     let pool = Pool::new();
     let file = dir.join(&format!("volumes/zfs/vdev/{}-zpool.vdev", pool.0));
