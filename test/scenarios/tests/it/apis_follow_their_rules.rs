@@ -81,10 +81,14 @@ fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe
             Allow::KeyHolders => admitted_if(*has_key && service == "tarreceive"),
             allow => admitted_if(allow.admits(caller)),
         };
-        // These two answer 401 without a key, and 404 for the made-up names.
-        let is_exact = !["blobstore", "tarreceive"].contains(&service);
+        // These two answer 401 without a key, and 404 for the made-up names. Only the primary knows the usage, and only
+        // that of real databases.
+        let is_exact = |rule: &Rule| !["blobstore", "tarreceive"].contains(&service) && !rule.path.contains("/usage");
         for ip in addresses(platform, service) {
-            let probe = |rule: &Rule| Probe { is_exact, ..probe(&rule.method, &ip, port, rule.path, outcome(rule)) };
+            let probe = |rule: &Rule| Probe {
+                is_exact: is_exact(rule),
+                ..probe(&rule.method, &ip, port, rule.path, outcome(rule))
+            };
             probes.extend(rules.iter().map(probe));
         }
     }

@@ -238,7 +238,8 @@ fn a_failed_backup_leaves_no_file(user: &User<'_>, dir: &Path) {
     .unwrap();
     let mut backup = user.command(["cluster", "backup", "--file", &file]).unwrap();
     let backup = backup.stderr(Stdio::piped()).spawn().unwrap();
-    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pg_dump'";
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE application_name LIKE 'flynn-backup-%' AND wait_event_type = 'Lock'";
     wait_until(CHANGE_TIMEOUT, "there is a dump to end", || {
         let output = user.flynn(["-a", "postgres", "run", "psql", "-d", "postgres", "-Atc", end]).unwrap();
         if output == expected_output(0, "t\n", "") { Ok(()) } else { Err(format!("{output:?}")) }
