@@ -11,6 +11,7 @@ use crate::Platform;
 const CLIENTS: usize = 4;
 /// The pause between two requests of one client.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_REST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The results of the requests.
 #[derive(Debug, Default)]
@@ -50,6 +51,7 @@ pub fn under_load_via<T: Send>(
     let load = &Mutex::new(Load::default());
     let send_requests = |router_host: usize| {
         while !stop.load(Ordering::Relaxed) {
+            let sent_at = Instant::now();
             let response = platform.get_via(router_host, name, "/");
             let at = Instant::now();
             let mut load = load.lock();
@@ -61,7 +63,7 @@ pub fn under_load_via<T: Send>(
                 Err(err) => load.failed.push(Failure { at, error: format!("{err:#}") }),
             }
             drop(load);
-            std::thread::sleep(REQUEST_INTERVAL + platform.client_delay);
+            std::thread::sleep(rest_after(at - sent_at) + platform.client_delay);
         }
     };
     let result = std::thread::scope(|scope| {
@@ -73,6 +75,16 @@ pub fn under_load_via<T: Send>(
         work()
     });
     (result, std::mem::take(&mut load.lock()))
+}
+
+/// The clients of a test keep about one request in flight between them. More would only take the processor from the
+/// unoptimised cluster that they observe. The clients of a benchmark do not slow down.
+fn rest_after(request_time: Duration) -> Duration {
+    if cfg!(debug_assertions) {
+        (request_time * 3).clamp(REQUEST_INTERVAL, MAX_REST_INTERVAL)
+    } else {
+        REQUEST_INTERVAL
+    }
 }
 
 /// Sets a stop flag when dropped.

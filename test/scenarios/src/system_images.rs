@@ -16,8 +16,27 @@ pub(crate) fn small() -> anyhow::Result<&'static Path> {
     if let Some(dir) = DIR.get() {
         return Ok(dir);
     }
-    let dir = build("scenarios", ["slugbuilder-small", "slugrunner-small"])?;
+    let dir = once_per_run(|| build("scenarios", ["slugbuilder-small", "slugrunner-small"]))?;
     Ok(DIR.get_or_init(|| dir))
+}
+
+/// Each test is a process of its own. Even finding the images in the cache takes seconds, because their key is the digest of
+/// the program, so only the first test of a run looks for them.
+fn once_per_run(build: impl FnOnce() -> anyhow::Result<PathBuf>) -> anyhow::Result<PathBuf> {
+    let Ok(run) = std::env::var("NEXTEST_RUN_ID") else { return build() };
+    let cache = crate::image::config().cache_dir;
+    std::fs::create_dir_all(&cache)?;
+    let lock = std::fs::File::create(cache.join("scenario-images.lock"))?;
+    lock.lock()?;
+
+    let record = cache.join("scenario-images");
+    if let Some(dir) = std::fs::read_to_string(&record).unwrap_or_default().strip_prefix(&run) {
+        return Ok(dir.into());
+    }
+
+    let dir = build()?;
+    std::fs::write(&record, format!("{run}{}", dir.display()))?;
+    Ok(dir)
 }
 
 /// Like [`small`], but the stack of new apps has all languages. Takes minutes the first time.

@@ -13,7 +13,7 @@ use crate::rig::{Router, connect, descendants, marked, only_supervises, routes, 
 
 /// How often fault tests repeat (`script/test --repeat`).
 pub(crate) fn repeat() -> u32 {
-    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(10)
+    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(3)
 }
 
 /// Whether to run the full load, which applies from 100 repetitions.

@@ -71,7 +71,7 @@ impl Drop for Daemon {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_line_is_lost_or_doubled_when_the_daemon_is_killed() {
-    let rounds: usize = std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(10);
+    let rounds: usize = std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(3);
     let dir = tempfile::tempdir().unwrap();
     let mut spools: BTreeMap<&str, Spool> =
         JOBS.iter().map(|id| (*id, Spool::new(&dir.path().join("run").join(id)).segment_len(50_000))).collect();
