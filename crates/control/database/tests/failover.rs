@@ -110,7 +110,7 @@ async fn a_query_without_a_timeout_fails_when_its_server_loses_power() {
     };
     tokio::select! {
         ended = tokio::io::copy_bidirectional(&mut client, &mut server) => panic!("the relay ended: {ended:?}"),
-        () = has_begun => {}
+        begun = tokio::time::timeout(Duration::from_secs(60), has_begun) => begun.expect("the query starts"),
     }
     // With the filter "return 0", the socket drops all packets.
     SockRef::from(&client).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();

@@ -125,7 +125,7 @@ fn recover(shop: &Repository<'_>, survivor: Host<'_>, role: Role) {
 
     match role {
         Role::Primary => {
-            let interrupted = "flynn-host recover --yes >../steps & until grep -q 'the only one' ../steps; do sleep 0.1; done; kill $!";
+            let interrupted = "flynn-host recover --yes >../steps & until grep -q 'the only one' ../steps; do kill -0 $!; sleep 0.1; done; kill $!";
             shop.run(interrupted);
         }
         // A disaster may well take the survivor's power too.
