@@ -10,6 +10,8 @@ mod daemon;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    flynn_release::Stamp::install_catalogue();
+
     let args: Vec<String> = std::env::args().collect();
     // The supervisor of a container must stay single-threaded, so it never gets near an async runtime.
     if args.get(1).map(String::as_str) == Some("supervise") {

@@ -40,6 +40,9 @@ enum Command {
         /// Leave out the address and the keys, for a program that downloads nothing
         #[arg(long)]
         version_only: bool,
+        /// Catalogue of components that replaces the standard one
+        #[arg(long, value_name = "FILE")]
+        catalogue: Option<PathBuf>,
         programs: Vec<PathBuf>,
     },
     /// Add a release to the repository, and bundle it
@@ -109,9 +112,10 @@ fn main() -> anyhow::Result<()> {
     let keys = Keys::in_dir(&cli.keys);
     match cli.command {
         Command::NewKeys => keys.replace(),
-        Command::Stamp { release, version_only, programs } => {
+        Command::Stamp { release, version_only, catalogue, programs } => {
             let (url, root) = if version_only { Default::default() } else { (release.url, keys.newest_root()?.text) };
-            let stamp = Stamp { version: release.version, url, root };
+            let catalogue = catalogue.as_deref().map(read_catalogue).transpose()?;
+            let stamp = Stamp { version: release.version, url, root, catalogue };
             programs.iter().try_for_each(|path| {
                 let mut program = fs::read(path).with_context(|| format!("read {}", path.display()))?;
                 stamp.write(&mut program).with_context(|| format!("stamp {}", path.display()))?;
@@ -149,6 +153,14 @@ fn main() -> anyhow::Result<()> {
         }
         Command::Refresh(options) => Repository::open(&options.repository)?.sign(&keys, options.expires).map(drop),
     }
+}
+
+/// Returns the text of a valid catalogue.
+fn read_catalogue(path: &std::path::Path) -> anyhow::Result<String> {
+    let bytes = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+    let text = flynn_text::decode(&bytes).with_context(|| format!("read {}", path.display()))?;
+    text.parse::<flynn_catalogue::Catalogue>().with_context(|| format!("{} is no valid catalogue", path.display()))?;
+    Ok(text)
 }
 
 /// Copies a file atomically.

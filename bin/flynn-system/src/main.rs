@@ -111,6 +111,8 @@ fn arguments() -> Vec<std::ffi::OsString> {
 }
 
 fn main() -> ExitCode {
+    flynn_release::Stamp::install_catalogue();
+
     let mut args = std::env::args();
     if args.next().is_some_and(|program| build::is_runner(Path::new(&program))) {
         return exit_code(build::start(&args.collect::<Vec<_>>()).map(|never| match never {}));

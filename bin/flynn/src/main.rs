@@ -34,6 +34,8 @@ use failure::Failure;
 use usage::{Arguments, Order, ParseError, Usage};
 
 fn main() -> ExitCode {
+    flynn_release::Stamp::install_catalogue();
+
     let status = match (command_line().and_then(|words| run(&words)), interrupt::status()) {
         (Ok(()), _) => 0,
         // An interrupted command prints no error.

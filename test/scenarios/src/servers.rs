@@ -41,7 +41,14 @@ impl Servers {
 
     /// Releases the programs under test. `--url` is a directory, which stands for a web server.
     pub fn release(&self, version: &str) -> anyhow::Result<()> {
-        self.release_from(&target_dir()?, version)
+        self.release_from(&target_dir()?, version, None)
+    }
+
+    /// Releases a version whose catalogue has further components.
+    pub fn release_with(&self, version: &str, components: &str) -> anyhow::Result<()> {
+        let catalogue = self.platform.cluster.dir().join("catalogue.toml");
+        std::fs::write(&catalogue, format!("{}\n{components}", flynn_catalogue::STANDARD))?;
+        self.release_from(&target_dir()?, version, Some(&catalogue))
     }
 
     /// Releases a version in which the image of gitreceive lacks its program.
@@ -58,14 +65,17 @@ impl Servers {
         );
         std::fs::write(target.join(builder), script)?;
         std::fs::set_permissions(target.join(builder), std::fs::Permissions::from_mode(0o755))?;
-        self.release_from(&target, version)
+        self.release_from(&target, version, None)
     }
 
-    fn release_from(&self, target: &Path, version: &str) -> anyhow::Result<()> {
+    fn release_from(&self, target: &Path, version: &str, catalogue: Option<&Path>) -> anyhow::Result<()> {
         let mut command = Command::new(RELEASE_SCRIPT);
         // Benchmarks are optimised, and measure the release that people make.
         if cfg!(debug_assertions) {
             command.args(["--debug", "--small"]);
+        }
+        if let Some(catalogue) = catalogue {
+            command.arg("--catalogue").arg(catalogue);
         }
         command.args(["--version", version]).env("CARGO_TARGET_DIR", target);
         command.arg("--keys").arg(self.platform.cluster.dir().join("keys")).arg("--output").arg(self.dist());

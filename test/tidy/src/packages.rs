@@ -84,7 +84,9 @@ fn clients_are_made_of_types_and_http() {
         let allowed: &[&str] = match package.name.as_str() {
             "flynn-types" => &[],
             "flynn-http-client" => &["flynn-types", "flynn-tasks", "flynn-tcp"],
-            name if name.ends_with("-client") => &["flynn-types", "flynn-http-client"],
+            name if name.ends_with("-client") && package.folder.starts_with("crates/api/") => {
+                &["flynn-types", "flynn-http-client"]
+            }
             _ => continue,
         };
         let others = package.depends_on.iter().filter(|name| !allowed.contains(&name.as_str()));
@@ -178,6 +180,26 @@ fn a_build_of_one_package_gets_the_features_of_all_libraries() {
         }
     }
     report("test/features/Cargo.toml lacks:", missing);
+}
+
+#[test]
+fn every_dependency_is_used() {
+    let sources = texts(".rs");
+    let mut unused = Vec::new();
+    for (file, manifest) in manifests().filter(|(file, _)| !file.starts_with("test/features/")) {
+        let folder = file.trim_end_matches("Cargo.toml");
+        let code: String =
+            sources.iter().filter(|(path, _)| path.starts_with(folder)).map(|(_, text)| text.as_str()).collect();
+
+        let lines = manifest.lines().skip_while(|line| !line.ends_with("dependencies]"));
+        for name in lines.filter_map(|line| line.strip_suffix(".workspace = true")) {
+            let library = if name == "md-5" { "md5".to_owned() } else { name.replace('-', "_") };
+            if !code.contains(&format!("{library}::")) && !code.contains(&format!("{library} as ")) {
+                unused.push(format!("{file}: {name}"));
+            }
+        }
+    }
+    report("these dependencies only slow the build down:", unused);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use flynn_types::acme::{AcmeConfig, ExternalAccount, WithExternalAccount};
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::secret::Secret;
 
-use super::cluster::Cluster;
+use super::cluster::connect;
 use super::{Outcome, print};
 
 const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
@@ -109,7 +109,7 @@ impl Configure {
 
 /// Returns a controller client, with the key that the controller publishes in discoverd.
 async fn controller() -> anyhow::Result<Client> {
-    let instances = Cluster::connect()?.discoverd.instances("controller").await.context("ask discoverd")?;
+    let instances = connect()?.discoverd.instances("controller").await.context("ask discoverd")?;
     let found = instances.iter().find_map(|instance| {
         let key = instance.meta.get("AUTH_KEY")?;
         Some(Client::new(&format!("http://{}", instance.addr), key))

@@ -8,11 +8,11 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_bootstrap::{Format, Manifest, Options, Report, STANDARD_MANIFEST};
 
-use super::cluster::Cluster;
+use super::cluster::connect;
 use super::{Outcome, print};
 
 const MANIFEST: &str = "/etc/flynn/bootstrap-manifest.json";
-const IMAGES: &str = "/etc/flynn/images";
+pub(super) const IMAGES: &str = "/etc/flynn/images";
 const STATE: &str = "/var/lib/flynn/bootstrap.json";
 const API_PORT: u16 = 1113;
 
@@ -129,7 +129,7 @@ impl Bootstrap {
 
 /// Prints the `flynn cluster add` command for this cluster.
 pub(super) async fn cli_add_command() -> Outcome {
-    let cluster = Cluster::connect()?;
+    let cluster = connect()?;
     print(&format!("{}\n", flynn_bootstrap::add_command(&cluster.discoverd).await?));
     Ok(ExitCode::SUCCESS)
 }

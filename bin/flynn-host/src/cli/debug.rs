@@ -6,7 +6,7 @@ use std::process::{ExitCode, Stdio};
 use anyhow::{Context as _, bail};
 use clap::Args;
 
-use super::cluster::{Cluster, warn};
+use super::cluster::{all_hosts, all_jobs, connect, warn};
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -75,14 +75,14 @@ impl Collect {
     }
 
     async fn collect_jobs(&self, directory: &Path) -> anyhow::Result<()> {
-        let cluster = Cluster::connect()?;
-        for host in cluster.hosts().await? {
+        let cluster = connect()?;
+        for host in all_hosts(&cluster).await? {
             let mut status = host.client.status().await?;
             // Older daemons include their key in the flags.
             status.flags = status.flags.map(|flags| daemon::public_flags(&flags));
             std::fs::write(directory.join(format!("host-{}.json", host.id)), serde_json::to_string_pretty(&status)?)?;
         }
-        let mut jobs = cluster.jobs(false).await?;
+        let mut jobs = all_jobs(&cluster, false).await?;
         if !self.include_env {
             jobs.iter_mut().for_each(|job| job.job.config.env.clear());
         }

@@ -7,7 +7,7 @@ use clap::Args;
 use flynn_discoverd_client::Client as Discoverd;
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
+use super::cluster::connect;
 use super::table::Table;
 use super::{Outcome, print};
 
@@ -22,7 +22,7 @@ pub(super) struct Discover {
 
 impl Discover {
     pub(super) async fn run(self) -> Outcome {
-        let client = Cluster::connect()?.discoverd;
+        let client = connect()?.discoverd;
         let mut table = Table::with_header(&["SERVICE", "ID", "ADDR"]);
         let mut documents = Vec::new();
         for service in &self.service {
@@ -88,7 +88,7 @@ impl Demote {
             bail!("Failed to contact peer to attempt graceful demotion and --force not given.");
         }
         let addr = url.trim_start_matches("http://");
-        Cluster::connect()?.discoverd.remove_raft_peer(addr).await.with_context(|| format!("remove {addr}"))?;
+        connect()?.discoverd.remove_raft_peer(addr).await.with_context(|| format!("remove {addr}"))?;
         Ok(ExitCode::SUCCESS)
     }
 }

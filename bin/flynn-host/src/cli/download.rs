@@ -11,7 +11,7 @@ use flynn_release::manifest::DEFAULT_CHANNEL;
 use flynn_release::{InvalidVersion, Repository, Source, Stamp, Trust, Version};
 use flynn_update::{Progress, Store};
 
-use super::cluster::Cluster;
+use super::cluster::connect;
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -112,9 +112,9 @@ impl ReleaseOptions {
 
 /// Downloads a release, from other hosts where they have its files.
 pub(super) async fn download(store: &Store, repository: &Repository, version: Version) -> anyhow::Result<()> {
-    let mut cluster = Cluster::connect()?;
+    let mut cluster = connect()?;
     cluster.discoverd = cluster.discoverd.with_retry_timeout(Duration::ZERO);
-    let mirrors = tokio::time::timeout(MIRRORS_TIMEOUT, cluster.updates().mirrors(None)).await.unwrap_or_default();
+    let mirrors = tokio::time::timeout(MIRRORS_TIMEOUT, cluster.mirrors(None)).await.unwrap_or_default();
     let is_terminal = std::io::stdout().is_terminal();
     let (steps, line_end) = if is_terminal { (100, "\r") } else { (5, "\n") };
     let mut shown = None;

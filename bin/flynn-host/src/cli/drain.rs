@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use flynn_lifecycle::Lifecycle;
 use flynn_lifecycle::Outcome as DrainOutcome;
 
-use super::cluster::Cluster;
+use super::cluster::{connect, named_host};
 use super::{Outcome, print};
 
 /// The leading daemon reports a first step much sooner, unless it cannot observe the cluster.
@@ -24,21 +25,21 @@ pub(super) struct Drain {
 
 impl Drain {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = Cluster::connect()?;
-        let (id, host) = (&self.host, cluster.host(&self.host).await?.client);
+        let cluster = connect()?;
+        let (id, host) = (&self.host, named_host(&cluster, &self.host).await?.client);
         if self.undo {
             host.undrain().await?;
             print(&format!("{id} takes jobs again\n"));
             return Ok(ExitCode::SUCCESS);
         }
-        let cluster = cluster.lifecycle();
-        let begun = cluster.begin_drain(id, "flynn-host drain").await;
+        let lifecycle = Lifecycle::new(cluster.clone());
+        let begun = lifecycle.begin_drain(id, "flynn-host drain").await;
         if let Some(handover) = begun.with_context(|| format!("the drain of {id} was not started"))? {
             print(&format!("{handover}\n"));
         }
         // The result of an earlier drain must not count.
-        let index = cluster.change_roster(|roster| drop(roster.drains.remove(id))).await?.unwrap_or_default();
-        let mut revisions = cluster.document().watch();
+        let index = lifecycle.change_roster(|roster| drop(roster.drains.remove(id))).await?.unwrap_or_default();
+        let mut revisions = lifecycle.document().watch();
         let mut shown = String::new();
         loop {
             let Ok(revision) = tokio::time::timeout(FIRST_STEP_TIMEOUT, revisions.next()).await else {

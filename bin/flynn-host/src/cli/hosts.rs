@@ -7,13 +7,13 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use flynn_types::host::Port;
 
-use super::cluster::Cluster;
+use super::cluster::{all_hosts, connect, named_host};
 use super::table::Table;
 use super::{Outcome, print};
 
 pub(super) async fn list() -> Outcome {
-    let cluster = Cluster::connect()?;
-    let hosts = cluster.hosts().await?;
+    let cluster = connect()?;
+    let hosts = all_hosts(&cluster).await?;
     let peers = cluster.discoverd.raft_peers().await.ok();
     let leader = cluster.discoverd.raft_leader().await.ok().unwrap_or_default();
     let mut table = Table::with_header(&["ID", "ADDR", "RAFT STATUS"]);
@@ -26,7 +26,7 @@ pub(super) async fn list() -> Outcome {
             Some(peers) if peers.iter().any(|peer| is(peer)) => "peer",
             Some(_) => "proxy",
         };
-        table.row([host.id, host.addr, status.to_owned()]);
+        table.row([host.id.into(), host.addr, status.to_owned()]);
     }
     print(&table.render());
     Ok(ExitCode::SUCCESS)
@@ -56,15 +56,13 @@ enum TagsCommand {
 
 impl Tags {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = Cluster::connect()?;
+        let cluster = connect()?;
         match self.command {
             None => {
                 let mut table = Table::with_header(&["HOST", "TAGS"]);
-                for host in cluster.hosts().await? {
-                    let tags =
-                        host.instance.meta.iter().filter_map(|(key, value)| Some((key.strip_prefix("tag:")?, value)));
-                    let tags: Vec<String> = tags.map(|(key, value)| format!("{key}={value}")).collect();
-                    table.row([host.id, tags.join(" ")]);
+                for host in all_hosts(&cluster).await? {
+                    let tags: Vec<String> = host.tags().map(|(key, value)| format!("{key}={value}")).collect();
+                    table.row([host.id.into(), tags.join(" ")]);
                 }
                 print(&table.render());
             }
@@ -76,11 +74,11 @@ impl Tags {
                     };
                     changes.insert(key.to_owned(), value.to_owned());
                 }
-                cluster.host(&hostid).await?.client.set_tags(&changes).await?;
+                named_host(&cluster, &hostid).await?.client.set_tags(&changes).await?;
             }
             Some(TagsCommand::Del { hostid, tags }) => {
                 let changes = tags.into_iter().map(|key| (key, String::new())).collect();
-                cluster.host(&hostid).await?.client.set_tags(&changes).await?;
+                named_host(&cluster, &hostid).await?.client.set_tags(&changes).await?;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -102,7 +100,7 @@ enum LogSinkCommand {
 impl LogSink {
     pub(super) async fn run(self) -> Outcome {
         let LogSinkCommand::List { host } = self.command;
-        let sinks = Cluster::connect()?.host(&host).await?.client.sinks().await?;
+        let sinks = named_host(&connect()?, &host).await?.client.sinks().await?;
         let mut table = Table::with_header(&["ID", "KIND", "CONFIG", "HOST MANAGED"]);
         for sink in sinks {
             let config = sink.config.map(|config| config.get().to_owned()).unwrap_or_default();
@@ -129,7 +127,7 @@ impl ResourceCheck {
             let Ok(port) = number.parse() else { bail!("invalid port {text:?}") };
             ports.push(Port { port, proto: proto.to_owned(), service: None });
         }
-        Cluster::connect()?.host(&self.host).await?.client.check_resources(&ports).await?;
+        named_host(&connect()?, &self.host).await?.client.check_resources(&ports).await?;
         print("all ports are free\n");
         Ok(ExitCode::SUCCESS)
     }

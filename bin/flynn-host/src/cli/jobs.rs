@@ -11,7 +11,7 @@ use flynn_types::host::{ActiveJob, metadata};
 use flynn_types::time::age;
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
+use super::cluster::{all_jobs, connect, find_job, host_of_job};
 use super::table::Table;
 use super::{Outcome, print};
 
@@ -30,7 +30,7 @@ pub(super) struct Ps {
 
 impl Ps {
     pub(super) async fn run(self) -> Outcome {
-        let mut jobs = Cluster::connect()?.jobs(!self.all).await?;
+        let mut jobs = all_jobs(&connect()?, !self.all).await?;
         jobs.sort_by_key(|job| std::cmp::Reverse(job.created_at));
         if let Some(format) = &self.format {
             for job in &jobs {
@@ -104,7 +104,7 @@ pub(super) struct Inspect {
 
 impl Inspect {
     pub(super) async fn run(self) -> Outcome {
-        let (_, job) = Cluster::connect()?.find_job(&self.id).await?;
+        let (_, job) = find_job(&connect()?, &self.id).await?;
         print(&self.table(&job).render());
         Ok(ExitCode::SUCCESS)
     }
@@ -162,7 +162,7 @@ pub(super) struct Log {
 impl Log {
     pub(super) async fn run(self) -> Outcome {
         use flynn_types::host::attach;
-        let (host, job) = Cluster::connect()?.find_job(&self.id).await?;
+        let (host, job) = find_job(&connect()?, &self.id).await?;
         let mut flags = attach::FLAG_STDOUT | attach::FLAG_STDERR | attach::FLAG_LOGS;
         if self.init {
             flags |= attach::FLAG_INIT_LOG;
@@ -184,10 +184,10 @@ pub(super) struct Stop {
 
 impl Stop {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = Cluster::connect()?;
+        let cluster = connect()?;
         let mut failed = false;
         for id in &self.id {
-            let stopped = match cluster.host_of(id).await {
+            let stopped = match host_of_job(&cluster, id).await {
                 Ok(host) => host.stop_job(id).await.map_err(|err| anyhow!("{err}")),
                 Err(err) => Err(err),
             };
@@ -215,7 +215,7 @@ pub(super) struct Signal {
 
 impl Signal {
     pub(super) async fn run(self) -> Outcome {
-        let host = Cluster::connect()?.host_of(&self.id).await?;
+        let host = host_of_job(&connect()?, &self.id).await?;
         host.signal_job(&self.id, self.signal).await.map_err(|err| anyhow!("{err}"))?;
         print(&format!("sent signal {} to {} successfully\n", self.signal, self.id));
         Ok(ExitCode::SUCCESS)

@@ -9,7 +9,7 @@ use flynn_membership::api::JOIN_TOKEN_PATH;
 use flynn_network::Ipv4Net;
 use flynn_types::discoverd::MEMBERSHIP_SERVICE;
 
-use super::cluster::{Cluster, warn};
+use super::cluster::{all_hosts, connect, warn};
 use super::{Outcome, print};
 use crate::daemon::allow_list;
 
@@ -26,7 +26,7 @@ pub(super) struct AllowJoin {
 
 impl AllowJoin {
     pub(super) async fn run(self) -> Outcome {
-        let document = Cluster::connect()?.discoverd.document::<Policy>(MEMBERSHIP_SERVICE);
+        let document = connect()?.discoverd.document::<Policy>(MEMBERSHIP_SERVICE);
         let revision = document.read().await.context("ask discoverd")?;
         let (index, mut policy) = revision.map_or_else(Default::default, |it| (it.index, it.value));
         for network in &self.networks {
@@ -52,10 +52,10 @@ impl AllowJoin {
 
 /// Prints only the token to stdout, for scripts.
 pub(super) async fn print_token() -> Outcome {
-    let cluster = Cluster::connect()?;
+    let cluster = connect()?;
     let mut last_error = String::new();
-    for host in cluster.hosts().await? {
-        match cluster.api(&host).send_json::<_, String>(http::Method::POST, JOIN_TOKEN_PATH, &()).await {
+    for host in all_hosts(&cluster).await? {
+        match host.api.send_json::<_, String>(http::Method::POST, JOIN_TOKEN_PATH, &()).await {
             Ok(token) => {
                 print(&format!("{token}\n"));
                 warn("For 24 hours, it lets a host join: flynn-host init --peer-ips IPLIST --join-token TOKEN");

@@ -5,9 +5,11 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use flynn_cluster_client::Cluster;
+use flynn_lifecycle::Lifecycle;
 use flynn_lifecycle::{Outcome as PatchOutcome, Progress};
 
-use super::cluster::{Cluster, confirm};
+use super::cluster::{all_hosts, confirm, connect, named_host};
 use super::{Outcome, print};
 
 #[derive(Args)]
@@ -27,13 +29,13 @@ pub(super) struct Patch {
 
 impl Patch {
     pub(super) async fn run(self) -> Outcome {
-        let hosts = Cluster::connect()?;
-        let cluster = hosts.lifecycle();
-        let is_running = cluster.roster().await?.running_patch().is_some();
+        let cluster = connect()?;
+        let lifecycle = Lifecycle::new(cluster.clone());
+        let is_running = lifecycle.roster().await?.running_patch().is_some();
         if self.cancel {
             ensure!(is_running, "no patch is running");
             let progress = Progress { text: "the patch was cancelled".to_owned(), outcome: PatchOutcome::Failed };
-            cluster
+            lifecycle
                 .change_roster(|roster| roster.patch.iter_mut().for_each(|patch| patch.progress = progress.clone()))
                 .await?;
             print("The patch is cancelled. flynn-host status shows whether a host still drains.\n");
@@ -41,40 +43,40 @@ impl Patch {
         }
         let mut index = None;
         if !is_running {
-            let patch = flynn_lifecycle::Patch::of(self.choose_hosts(&hosts).await?, self.reboot);
+            let patch = flynn_lifecycle::Patch::of(self.choose_hosts(&cluster).await?, self.reboot);
             let start = |roster: &mut flynn_lifecycle::Roster| {
                 if roster.running_patch().is_none() {
                     roster.patch = Some(patch.clone());
                 }
             };
-            index = cluster.change_roster(start).await?;
+            index = lifecycle.change_roster(start).await?;
         }
-        follow(&cluster, index.unwrap_or_default()).await
+        follow(&lifecycle, index.unwrap_or_default()).await
     }
 
     async fn choose_hosts(&self, cluster: &Cluster) -> anyhow::Result<Vec<String>> {
-        let update = cluster.updates().document().read().await?;
-        ensure!(
-            update.is_none_or(|state| state.value.running().is_none()),
-            "an update is running: see flynn-host update"
-        );
-        let all = cluster.hosts().await?;
-        if let Some(host) = all.iter().find(|host| host.instance.meta.contains_key("drain")) {
+        ensure!(cluster.running_update().await?.is_none(), "an update is running: see flynn-host update");
+        let all = all_hosts(cluster).await?;
+        if let Some(host) = all.iter().find(|host| host.is_draining()) {
             bail!("{0} drains: remove it, or type flynn-host drain --undo {0}", host.id);
         }
         for id in &self.hosts {
-            cluster.host(id).await?;
+            named_host(cluster, id).await?;
         }
         if all.len() == 1 && !self.yes {
             confirm("This is the only host, so all apps pause if it reboots. Go on?")?;
         }
-        Ok(all.into_iter().map(|host| host.id).filter(|id| self.hosts.is_empty() || self.hosts.contains(id)).collect())
+        Ok(all
+            .into_iter()
+            .map(|host| host.id.to_string())
+            .filter(|id| self.hosts.is_empty() || self.hosts.contains(id))
+            .collect())
     }
 }
 
 /// Prints the steps from the roster's revision `index` on, until the patch ends.
-async fn follow(cluster: &flynn_lifecycle::Cluster, index: u64) -> Outcome {
-    let mut revisions = cluster.document().watch();
+async fn follow(lifecycle: &Lifecycle, index: u64) -> Outcome {
+    let mut revisions = lifecycle.document().watch();
     let mut shown = BTreeSet::new();
     loop {
         let revision = revisions.next().await?;

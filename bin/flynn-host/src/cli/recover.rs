@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Args;
 use flynn_recovery::Survivor;
 
-use super::cluster::{Cluster, confirm};
+use super::cluster::{confirm, connect};
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -26,11 +26,9 @@ impl Recover {
     pub(super) async fn run(self) -> Outcome {
         let options = daemon::configured_options()?;
         let ip = if options.listen_ip.is_empty() { "127.0.0.1" } else { &options.listen_ip };
-        let cluster = Cluster::connect()?;
+        let cluster = connect()?;
         let address = format!("{ip}:{}", options.http_port);
-        let survivor = Survivor::inspect(&address, cluster.discoverd.clone(), cluster.host_key().map(Into::into))
-            .await
-            .context("nothing was changed")?;
+        let survivor = Survivor::inspect(&address, cluster).await.context("nothing was changed")?;
 
         if survivor.has_begun() {
             print("continuing an interrupted recovery\n");

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use flynn_lifecycle::Lifecycle;
 use flynn_lifecycle::Removal;
 use flynn_types::roster::Absence;
 
-use super::cluster::{Cluster, confirm};
+use super::cluster::{confirm, connect};
 use super::{Outcome, print};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,21 +43,22 @@ impl Remove {
     }
 
     pub(super) async fn run(self) -> Outcome {
-        let (id, hosts) = (&self.host, Cluster::connect()?);
-        let cluster = hosts.lifecycle();
-        let is_registered = async || anyhow::Ok(hosts.hosts().await?.iter().any(|host| host.id == *id));
-        let absences = cluster.roster().await?.absences;
+        let id = &self.host;
+        let cluster = connect()?;
+        let lifecycle = Lifecycle::new(cluster.clone());
+        let is_registered = async || anyhow::Ok(cluster.hosts().await?.iter().any(|host| host.id.as_str() == id));
+        let absences = lifecycle.roster().await?.absences;
         ensure!(
             absences.absent.contains_key(id) || is_registered().await?,
             "unknown host {id:?}: see flynn-host status"
         );
-        let removal = cluster
+        let removal = lifecycle
             .removal(id)
             .await
             .context("nothing was changed, because the cluster does not respond; see flynn-host status")?;
         if !absences.is_removed(id) {
             self.check(&removal)?;
-            let files = cluster.single_copies(id).await.context("ask the blob store")?.remove(id);
+            let files = lifecycle.single_copies(id).await.context("ask the blob store")?.remove(id);
             let files = files.map(|count| format!("{count} files of the blob store, unless its disk comes back"));
             let losses: String = removal.losses.iter().chain(&files).map(|loss| format!("  {loss}\n")).collect();
             if !losses.is_empty() {
@@ -68,20 +70,20 @@ impl Remove {
 
             // Another command may have taken a host away while the operator was reading.
             let begin = async {
-                self.check(&cluster.removal(id).await?)?;
-                cluster
+                self.check(&lifecycle.removal(id).await?)?;
+                lifecycle
                     .change_roster(|roster| roster.absences.absent.extend([(id.clone(), Absence::Removing)]))
                     .await?;
                 anyhow::Ok(())
             };
-            cluster.exclusively(begin).await??;
+            lifecycle.exclusively(begin).await??;
         }
         print(&format!("removing {id}\n"));
-        while cluster.roster().await?.absences.absent.get(id) == Some(&Absence::Removing) || is_registered().await? {
+        while lifecycle.roster().await?.absences.absent.get(id) == Some(&Absence::Removing) || is_registered().await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if removal.remaining_hosts > 1 {
-            wait_for_second_copies(&cluster, id).await;
+            wait_for_second_copies(&lifecycle, id).await;
         }
         print(&format!("{id} is removed. Its disk keeps its volumes; flynn-host init there lets it join again.\n"));
         if removal.remaining_hosts < MIN_HOSTS {
@@ -95,10 +97,10 @@ impl Remove {
 }
 
 /// Waits until the next removal or failure can lose no file.
-async fn wait_for_second_copies(cluster: &flynn_lifecycle::Cluster, removed: &str) {
+async fn wait_for_second_copies(lifecycle: &Lifecycle, removed: &str) {
     let mut shown = None;
     loop {
-        let counts = cluster.single_copies(removed).await.ok();
+        let counts = lifecycle.single_copies(removed).await.ok();
         let left = counts
             .map(|counts| counts.iter().filter(|(host, _)| *host != removed).map(|(_, count)| count).sum::<u64>());
         match left {

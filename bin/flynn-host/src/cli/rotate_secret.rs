@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use flynn_cluster_client::Host;
+use flynn_lifecycle::Lifecycle;
 use flynn_membership::api::{NEXT_SECRET_PATH, SECRET_PATH};
 use flynn_membership::{NextSecret, Policy, SecretIds};
 use futures_util::future::{join_all, try_join_all};
 use http::Method;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, HostEntry, confirm};
+use super::cluster::{all_hosts, confirm, connect};
 use super::{Outcome, print};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,19 +42,17 @@ pub(super) struct RotateSecret {
 
 impl RotateSecret {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = Cluster::connect()?;
-        if let Some(state) = cluster.updates().document().read().await?
-            && let Some(update) = state.value.running()
-        {
+        let cluster = connect()?;
+        if let Some(update) = cluster.running_update().await? {
             bail!("nothing was changed: the update to {} must end first", update.version);
         }
 
-        let hosts = cluster.hosts().await?;
-        let before = secret_ids(&cluster, &hosts).await.context("nothing was changed")?;
-        let absences = cluster.lifecycle().roster().await?.absences;
+        let hosts = all_hosts(&cluster).await?;
+        let before = secret_ids(&hosts).await.context("nothing was changed")?;
+        let absences = Lifecycle::new(cluster.clone()).roster().await?.absences;
         let absent: Vec<_> = absences.absent.keys().filter(|id| !absences.is_removed(id)).cloned().collect();
         ensure!(
-            !hosts.iter().any(|host| absences.is_removed(&host.id)),
+            !hosts.iter().any(|host| absences.is_removed(host.id.as_str())),
             "nothing was changed: a removal must end first"
         );
         if !absent.is_empty() && !self.yes {
@@ -63,13 +63,13 @@ impl RotateSecret {
         // A host may have left since an interrupted run gave it the next secret. So that secret is only a step.
         if before.iter().any(|ids| ids.next.is_some()) {
             print("finishing an interrupted rotation\n");
-            replace_secret(&cluster, &hosts).await?;
+            replace_secret(&hosts).await?;
         }
-        let id = replace_secret(&cluster, &hosts).await?;
+        let id = replace_secret(&hosts).await?;
 
         print("encrypting the stored secrets with the new key\n");
         wait_until(ENCRYPTION_TIMEOUT, async || {
-            let key_id = cluster.updates().controller().await?.encryption_key_id().await?;
+            let key_id = cluster.controller().await?.encryption_key_id().await?;
             ensure!(key_id.as_ref() == Some(&id), "the controller is still encrypting; see flynn -a controller log");
             Ok(())
         })
@@ -83,8 +83,8 @@ impl RotateSecret {
     }
 }
 
-async fn secret_ids(cluster: &Cluster, hosts: &[HostEntry]) -> anyhow::Result<Vec<SecretIds>> {
-    let requests = hosts.iter().map(async |host| match cluster.api(host).get_json(SECRET_PATH).await {
+async fn secret_ids(hosts: &[Host]) -> anyhow::Result<Vec<SecretIds>> {
+    let requests = hosts.iter().map(async |host| match host.api.get_json(SECRET_PATH).await {
         Err(err) if err.status() == Some(404) => bail!("{} runs an earlier release: update the cluster", host.id),
         ids => ids.with_context(|| format!("ask {}", host.id)),
     });
@@ -92,12 +92,12 @@ async fn secret_ids(cluster: &Cluster, hosts: &[HostEntry]) -> anyhow::Result<Ve
 }
 
 /// Returns the id of the new secret once all hosts use it.
-async fn replace_secret(cluster: &Cluster, hosts: &[HostEntry]) -> anyhow::Result<String> {
+async fn replace_secret(hosts: &[Host]) -> anyhow::Result<String> {
     // The first host creates the secret, so two commands that run at once hand out the same one.
     let mut next: Option<NextSecret> = None;
     for host in hosts {
         print(&format!("giving {} the new secret\n", host.id));
-        let stored = cluster.api(host).send_json(Method::PUT, NEXT_SECRET_PATH, &next).await;
+        let stored = host.api.send_json(Method::PUT, NEXT_SECRET_PATH, &next).await;
         next = Some(stored.with_context(|| format!("{} did not take it; type this command again", host.id))?);
     }
     let id = next.context("no hosts found")?.id();
@@ -106,13 +106,11 @@ async fn replace_secret(cluster: &Cluster, hosts: &[HostEntry]) -> anyhow::Resul
     wait_until(SWITCH_TIMEOUT, async || {
         // A host refuses the request once it has switched, so only the state afterwards counts.
         join_all(
-            hosts
-                .iter()
-                .map(async |host| cluster.api(host).send_json::<_, SecretIds>(Method::PUT, SECRET_PATH, &id).await),
+            hosts.iter().map(async |host| host.api.send_json::<_, SecretIds>(Method::PUT, SECRET_PATH, &id).await),
         )
         .await;
         tokio::time::sleep(2 * POLL_INTERVAL).await;
-        let ids = secret_ids(cluster, hosts).await?;
+        let ids = secret_ids(hosts).await?;
         ensure!(ids.iter().all(|ids| ids.current == id && ids.next.is_none()), "a host has not switched; see its log");
         Ok(())
     })

@@ -8,17 +8,18 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use flynn_attach::{AttachError, LocalIo, Size};
+use flynn_cluster_client::Host;
 use flynn_host_client::Client as HostClient;
 use flynn_types::host::attach::{self, Frame};
 use flynn_types::host::{AttachRequest, ContainerConfig, Job, Mount, VolumeBinding, metadata};
-use flynn_types::id::{HostId, JobId};
+use flynn_types::id::JobId;
 use flynn_types::image::Artifact;
 use flynn_types::resource::Resources;
 use rand::seq::IndexedRandom as _;
 use uuid::Uuid;
 
 use super::Outcome;
-use super::cluster::{Cluster, HostEntry};
+use super::cluster::{all_hosts, connect, named_host};
 
 /// Delay between a forwarded signal and SIGKILL.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -57,10 +58,10 @@ pub(super) struct Run {
 impl Run {
     pub(super) async fn run(self) -> Outcome {
         let artifact = self.read_artifact()?;
-        let cluster = Cluster::connect()?;
+        let cluster = connect()?;
         let host = match &self.host {
-            Some(id) => cluster.host(id).await?,
-            None => any_host(cluster.hosts().await?)?,
+            Some(id) => named_host(&cluster, id).await?,
+            None => any_host(all_hosts(&cluster).await?)?,
         };
         let tty = flynn_attach::is_interactive();
         let mut job = self.job(&host, &artifact, tty)?;
@@ -95,8 +96,8 @@ impl Run {
         serde_json::from_str(&text).context("the artifact is not the JSON of an image artifact")
     }
 
-    fn job(&self, host: &HostEntry, artifact: &Artifact, tty: bool) -> anyhow::Result<Job> {
-        let id = JobId::new(&host.id.parse::<HostId>()?, Uuid::new_v4());
+    fn job(&self, host: &Host, artifact: &Artifact, tty: bool) -> anyhow::Result<Job> {
+        let id = JobId::new(&host.id, Uuid::new_v4());
         let mountspecs = artifact.mountspecs();
         if mountspecs.is_empty() {
             bail!("the artifact has no layers: is it an image of type `flynn`?");
@@ -156,8 +157,8 @@ fn exit_code(result: Result<u8, AttachError>) -> Outcome {
     }
 }
 
-fn any_host(hosts: Vec<HostEntry>) -> anyhow::Result<HostEntry> {
-    let fit: Vec<usize> = (0..hosts.len()).filter(|n| !hosts[*n].instance.meta.contains_key("drain")).collect();
+fn any_host(hosts: Vec<Host>) -> anyhow::Result<Host> {
+    let fit: Vec<usize> = (0..hosts.len()).filter(|n| !hosts[*n].meta.contains_key("drain")).collect();
     let chosen = *fit.choose(&mut rand::rng()).ok_or_else(|| anyhow!("every host is draining"))?;
     hosts.into_iter().nth(chosen).ok_or_else(|| anyhow!("no hosts found"))
 }

@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use flynn_lifecycle::Lifecycle;
 
-use super::cluster::Cluster;
+use super::cluster::connect;
 use super::{Outcome, print};
 
 #[derive(Args)]
@@ -20,7 +21,7 @@ pub(super) struct Status {
 impl Status {
     /// Fails if the cluster is unhealthy.
     pub(super) async fn run(self) -> Outcome {
-        let report = Cluster::connect()?.lifecycle().report().await?;
+        let report = Lifecycle::new(connect()?).report().await?;
         print(&match (self.json, self.metrics) {
             (true, _) => serde_json::to_string_pretty(&report)? + "\n",
             (_, true) => report.metrics(),

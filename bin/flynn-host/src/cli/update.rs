@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
+use flynn_cluster_client::Cluster;
+use flynn_lifecycle::Lifecycle;
 use flynn_membership::api::OUTSIDE_CALLERS_PATH;
 use flynn_release::Version;
-use flynn_update::{Cluster, State};
+use flynn_update::State;
 
+use super::cluster::{all_hosts, connect};
 use super::download::{ReleaseOptions, Request, download};
 use super::{Outcome, print};
 use crate::daemon;
@@ -26,8 +29,8 @@ pub(super) struct Update {
 
 impl Update {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = super::cluster::Cluster::connect()?.updates();
-        let document = cluster.document();
+        let cluster = connect()?;
+        let document = State::document(&cluster);
         let revision = document.read().await.context("ask discoverd")?;
         let (mut index, state) = revision.map_or_else(Default::default, |it| (it.index, it.value));
         if let Some(running) = state.running() {
@@ -36,7 +39,7 @@ impl Update {
             ensure!(!is_other, "the update to {} is still running: watch it with flynn-host update", running.version);
             print(&format!("The update to {} is running.\n", running.version));
         } else {
-            let roster = super::cluster::Cluster::connect()?.lifecycle().roster().await?;
+            let roster = Lifecycle::new(connect()?).roster().await?;
             ensure!(roster.running_patch().is_none(), "a patch is running: see flynn-host patch");
             let Some(version) = self.prepare(&cluster, &state).await? else { return Ok(ExitCode::SUCCESS) };
             let state = State { update: Some(flynn_update::Update::to(version)), ..state };
@@ -56,7 +59,7 @@ impl Update {
         let store = daemon::store(&daemon::configured_options()?)?;
         let (repository, version) = self.release.resolve(&store).await?;
         let mut is_current = state.completed == Some(version);
-        for (id, host) in cluster.hosts().await? {
+        for (id, host) in cluster.releases().await? {
             let host = host.map_err(|reason| unchanged(format!("host {id}: {reason}")))?;
             if !host.running.is_some_and(|running| host.downloaded.contains(&running)) {
                 return Err(unchanged(format!(
@@ -83,7 +86,7 @@ impl Update {
 
 /// Prints the steps from the document's revision `index` on, until the update ends.
 async fn follow(cluster: &Cluster, index: u64) -> Outcome {
-    let mut revisions = cluster.document().watch();
+    let mut revisions = State::document(cluster).watch();
     let mut shown = [String::new(), String::new(), String::new()];
     loop {
         let revision = revisions.next().await?;
@@ -112,10 +115,10 @@ async fn follow(cluster: &Cluster, index: u64) -> Outcome {
 /// Prints the addresses that lose their access if the cluster gets its secret after the update. Daemons of earlier releases
 /// record none, so they appear in the course of the update.
 async fn list_outside_callers() -> Outcome {
-    let (cluster, mut shown) = (super::cluster::Cluster::connect()?, BTreeSet::new());
+    let (cluster, mut shown) = (connect()?, BTreeSet::new());
     loop {
-        for host in cluster.hosts().await.unwrap_or_default() {
-            let callers: Vec<IpAddr> = cluster.api(&host).get_json(OUTSIDE_CALLERS_PATH).await.unwrap_or_default();
+        for host in all_hosts(&cluster).await.unwrap_or_default() {
+            let callers: Vec<IpAddr> = host.api.get_json(OUTSIDE_CALLERS_PATH).await.unwrap_or_default();
             for caller in callers.into_iter().filter(|caller| shown.insert((host.id.clone(), *caller))) {
                 print(&format!(
                     "{caller} uses the ports of host {}, which close after the update. To keep its access, type there: \

@@ -5,9 +5,10 @@ use std::process::ExitCode;
 use anyhow::bail;
 use chrono::Utc;
 use clap::{Args, Subcommand};
+use flynn_cluster_client::{Cluster, Host};
 use flynn_types::time::age;
 
-use super::cluster::{Cluster, HostEntry, warn};
+use super::cluster::{all_hosts, connect, named_host, warn};
 use super::table::Table;
 use super::{Outcome, print};
 
@@ -39,11 +40,11 @@ enum VolumeCommand {
 
 impl Volume {
     pub(super) async fn run(self) -> Outcome {
-        let cluster = Cluster::connect()?;
+        let cluster = connect()?;
         match self.command {
             VolumeCommand::List => list(&cluster).await,
             VolumeCommand::Create { provider, host } => {
-                let volume = cluster.host(&host).await?.client.create_volume(&provider, None).await?;
+                let volume = named_host(&cluster, &host).await?.client.create_volume(&provider, None).await?;
                 print(&format!("created volume {} on {host}\n", volume.id));
                 Ok(ExitCode::SUCCESS)
             }
@@ -55,9 +56,9 @@ impl Volume {
 
 async fn list(cluster: &Cluster) -> Outcome {
     let mut volumes = Vec::new();
-    for host in cluster.hosts().await? {
+    for host in all_hosts(cluster).await? {
         match host.client.volumes().await {
-            Ok(found) => volumes.extend(found.into_iter().map(|volume| (host.id.clone(), volume))),
+            Ok(found) => volumes.extend(found.into_iter().map(|volume| (host.id.to_string(), volume))),
             Err(err) => warn(&format!("host {} ({}) does not answer: {err}", host.id, host.addr)),
         }
     }
@@ -72,7 +73,7 @@ async fn list(cluster: &Cluster) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn find_host<'a>(hosts: &'a [HostEntry], id: &str) -> Option<&'a HostEntry> {
+async fn find_host<'a>(hosts: &'a [Host], id: &str) -> Option<&'a Host> {
     for host in hosts {
         if host.client.volume(id).await.is_ok() {
             return Some(host);
@@ -82,7 +83,7 @@ async fn find_host<'a>(hosts: &'a [HostEntry], id: &str) -> Option<&'a HostEntry
 }
 
 async fn delete(cluster: &Cluster, ids: &[String]) -> Outcome {
-    let hosts = cluster.hosts().await?;
+    let hosts = all_hosts(cluster).await?;
     let mut failed = false;
     for id in ids {
         let deleted = match find_host(&hosts, id).await {
@@ -105,7 +106,7 @@ async fn delete(cluster: &Cluster, ids: &[String]) -> Outcome {
 
 async fn collect(cluster: &Cluster) -> Outcome {
     let mut failed = false;
-    for host in cluster.hosts().await? {
+    for host in all_hosts(cluster).await? {
         match host.client.collect_garbage().await {
             Ok(volumes) => {
                 for volume in volumes {

@@ -6,8 +6,8 @@ use flynn_volume::VolumeConfig;
 use tracing::warn;
 
 use super::identity::Identity;
+use super::options::DISCOVERD_PORT;
 use super::options::{self, Options};
-use super::settings::DISCOVERD_PORT;
 use super::{container_network, external_ip};
 
 const ROUTER_PORTS: [u16; 2] = [80, 443];
@@ -18,7 +18,7 @@ pub(crate) fn check_machine(options: &Options, is_command: bool) -> anyhow::Resu
     let peers = options::peer_ips(&options.peer_ips)?.into_iter();
     let identity = Identity::load(options)?;
     let host = HostOptions {
-        external_ip: external_ip::choose(options, identity.as_ref()).ok(),
+        external_ip: external_ip::choose(options, identity.as_ref().map(Identity::address)).ok(),
         network: container_network::choose(options)?.to_string().parse()?,
         bridge: options.bridge_name.clone(),
         overlay_device: OVERLAY_DEVICE.to_owned(),

@@ -3,8 +3,8 @@
 use anyhow::Context as _;
 use flynn_network::Ipv4Net;
 
-use super::network::load_lease;
 use super::options::Options;
+use super::saved_lease::load_lease;
 
 /// The first two avoid 100.64.0.0/10, whose packets Tailscale drops.
 const CANDIDATES: [&str; 3] = ["10.213.0.0/16", "172.29.0.0/16", "100.100.0.0/16"];

@@ -7,14 +7,12 @@ use flynn_discoverd::RegistryHandle;
 use flynn_discoverd_client::{Client, Registration};
 use flynn_dns::{Directory, Instance as DnsInstance, ServiceView};
 use flynn_host::Host;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::Instance;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::settings::Settings;
-
-/// The service under which daemons register.
-pub(super) const HOST_SERVICE: &str = "flynn-host";
 
 /// Adapts the registry to the DNS server.
 pub(super) struct RegistryDirectory(pub(super) RegistryHandle);
@@ -71,7 +69,7 @@ impl Registrations {
 
     /// Registers the overlay network once it is up.
     pub(super) fn register_network(&mut self, settings: &Settings, port: u16) {
-        self.network = Some(self.client.register(super::leases::SERVICE, own_instance(settings, port)));
+        self.network = Some(self.client.register(flynn_network::lease::SERVICE, own_instance(settings, port)));
     }
 
     /// Deregisters all instances before the machine shuts down.

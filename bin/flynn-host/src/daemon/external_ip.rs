@@ -6,25 +6,22 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::identity::Identity;
+use super::options::DISCOVERD_PORT;
 use super::options::{self, Options};
-use super::settings::DISCOVERD_PORT;
 
 /// Kernel's table of IPv4 routes.
 const ROUTES: &str = "/proc/net/route";
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns `--external-ip`, else the recorded address. A new host takes the one that its peers reach. Blocks.
-pub(super) fn choose(options: &Options, recorded: Option<&Identity>) -> anyhow::Result<Ipv4Addr> {
+/// Returns `--external-ip`, else the `recorded` address or its interface's. A new host takes the one that its peers reach. Blocks.
+pub(super) fn choose(options: &Options, recorded: Option<(Ipv4Addr, Option<&str>)>) -> anyhow::Result<Ipv4Addr> {
     if let Some(ip) = options.external_ip {
         return Ok(ip);
     }
     match recorded {
-        Some(recorded) if device_of(recorded.external_ip).is_some() => Ok(recorded.external_ip),
+        Some((ip, _)) if device_of(ip).is_some() => Ok(ip),
         // DHCP has changed the address, or has not answered yet. Another network may be closed to the peers.
-        Some(Identity { device: Some(device), .. }) if nix::net::if_::if_nametoindex(device.as_str()).is_ok() => {
-            address_of(device)
-        }
+        Some((_, Some(device))) if nix::net::if_::if_nametoindex(device).is_ok() => address_of(device),
         None if !options.has_run() => towards(&options::peer_ips(&options.peer_ips)?).map_or_else(of_default_route, Ok),
         _ => of_default_route(),
     }

@@ -4,13 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::Instance;
 use flynn_types::host::HostStatus;
 use futures_util::future::join_all;
 
-use super::discovery::HOST_SERVICE;
+use super::options::DISCOVERD_PORT;
 use super::options::{self, Options};
-use super::settings::DISCOVERD_PORT;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The beginnings of names that all servers of one image have.

@@ -28,6 +28,11 @@ pub(super) struct Identity {
 }
 
 impl Identity {
+    /// Returns the recorded address with its interface.
+    pub(super) fn address(&self) -> (Ipv4Addr, Option<&str>) {
+        (self.external_ip, self.device.as_deref())
+    }
+
     /// Returns `None` before the first start, and after a version that wrote no file.
     pub(super) fn load(options: &Options) -> anyhow::Result<Option<Self>> {
         let path = path(options);
@@ -46,7 +51,7 @@ impl Identity {
             let finding = flynn_check::Finding::of_copied_state(&options.state_dir());
             bail!("{}: {}", finding.problem, finding.remedy);
         }
-        let external_ip = external_ip::choose(options, recorded.as_ref())?;
+        let external_ip = external_ip::choose(options, recorded.as_ref().map(Self::address))?;
         let id = match (&options.id, &recorded) {
             (Some(id), _) => id.clone(),
             (None, Some(recorded)) => recorded.id.to_string(),

@@ -13,9 +13,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// The service whose metadata holds the document.
-pub(super) const SERVICE: &str = "flannel";
-
 /// Stores subnet leases in discoverd and watches them.
 pub(super) struct DiscoverdLeases {
     discoverd: Discoverd,
@@ -28,7 +25,7 @@ pub(super) struct DiscoverdLeases {
 impl DiscoverdLeases {
     /// Follows the document until `stop`.
     pub(super) fn follow(discoverd: Discoverd, client: &Client, stop: CancellationToken) -> Arc<Self> {
-        let document = client.document(SERVICE);
+        let document = client.document(flynn_network::lease::SERVICE);
         let (sender, changed) = watch::channel(0);
         let mut revisions = document.watch();
         tokio::spawn(stop.run_until_cancelled_owned(async move {

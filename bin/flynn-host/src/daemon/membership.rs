@@ -33,7 +33,7 @@ pub(super) async fn run(membership: Arc<Membership>, discoverd: Discoverd, clien
     let has_update_ended = || {
         // A program that belongs to no release takes part in no update.
         let Some(stamp) = Stamp::own() else { return true };
-        let meta = discoverd.registry().meta(flynn_update::SERVICE).unwrap_or_default();
+        let meta = discoverd.registry().meta(flynn_cluster_client::UPDATE_SERVICE).unwrap_or_default();
         let state = meta.parse::<flynn_update::State>().ok().flatten();
         state.is_some_and(|state| state.completed >= Some(stamp.version) && state.running().is_none())
     };

@@ -26,6 +26,7 @@ mod peers;
 mod releases;
 mod removal;
 mod replace;
+mod saved_lease;
 mod settings;
 mod sockets;
 mod stale_instances;

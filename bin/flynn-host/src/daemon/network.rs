@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ use tracing::{info, warn};
 
 use super::discovery::{Registrations, RegistryDirectory};
 use super::leases::DiscoverdLeases;
-use super::options::Options;
-use super::settings::{DISCOVERD_PORT, Settings};
+use super::options::DISCOVERD_PORT;
+use super::saved_lease::lease_file;
+use super::settings::Settings;
 use super::sockets;
 
 const DNS_PORT: u16 = 53;
@@ -157,26 +158,6 @@ pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<RunningNetwork>>>) {
         }
         tokio::time::sleep(RESOLVERS_INTERVAL).await;
     }
-}
-
-fn lease_file(options: &Options) -> PathBuf {
-    options.state_dir().join("network-lease.json")
-}
-
-/// Returns the lease of the last run. An unreadable file is ignored, because the cluster still has the lease.
-pub(super) fn load_lease(options: &Options) -> Option<Lease> {
-    let path = lease_file(options);
-    let text = match std::fs::read(&path) {
-        Ok(text) => text,
-        Err(err) if err.kind() == io::ErrorKind::NotFound => return None,
-        Err(err) => {
-            warn!(path = %path.display(), %err, "the saved network lease cannot be read");
-            return None;
-        }
-    };
-    serde_json::from_slice(&text)
-        .map_err(|err| warn!(path = %path.display(), %err, "the saved network lease is damaged"))
-        .ok()
 }
 
 fn write_lease(path: &Path, lease: &Lease) -> io::Result<()> {

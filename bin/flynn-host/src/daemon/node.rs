@@ -12,7 +12,7 @@ use flynn_discoverd::{Discoverd, Trust};
 use flynn_discoverd_client::Client;
 use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
 use flynn_http::ServerOptions;
-use flynn_identity::{Caller, Component};
+use flynn_identity::{Caller, Grant};
 use flynn_lifecycle::patch_api;
 use flynn_logmux::{LogMux, MuxConfig};
 use flynn_membership::Membership;
@@ -26,11 +26,13 @@ use tracing::{info, warn};
 
 use super::discovery::{self, Registrations};
 use super::leases::DiscoverdLeases;
-use super::network::{NetworkStarter, RunningNetwork, follow_resolvers, load_lease};
+use super::network::{NetworkStarter, RunningNetwork, follow_resolvers};
+use super::options::DISCOVERD_PORT;
 use super::options::public_flags;
 use super::peers::DiscoverdPeers;
 use super::releases::{self, ThisDaemon};
-use super::settings::{DISCOVERD_PORT, Settings};
+use super::saved_lease::load_lease;
+use super::settings::Settings;
 use super::sockets::Sockets;
 use super::{allow_list, disk, isolation, maintenance, membership, removal, stale_instances};
 
@@ -45,7 +47,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) struct Node {
     pub(super) host: Arc<Host>,
     discoverd: Discoverd,
-    cluster: flynn_lifecycle::Cluster,
+    lifecycle: flynn_lifecycle::Lifecycle,
     /// Cancelled once an operator has removed this host.
     pub(super) removed: CancellationToken,
     volumes: VolumeManager,
@@ -123,7 +125,7 @@ impl Node {
         tokio::spawn(stop.clone().run_until_cancelled_owned(deregister));
         host.restore(!settings.options.no_resurrect).await;
         let store = releases::store(&settings.options)?;
-        let cluster = flynn_update::Cluster::new(client.clone(), settings.auth_key.clone());
+        let cluster = flynn_cluster_client::Cluster::new(client.clone(), settings.auth_key.clone());
         let releases =
             flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer), host.identities());
         let api = host_api(settings, &host, &discoverd, &membership, releases);
@@ -133,23 +135,20 @@ impl Node {
         let pruning = flynn_update::prune_releases(cluster.clone(), store.clone(), settings.id.to_string());
         tokio::spawn(stop.clone().run_until_cancelled_owned(pruning));
         let members = discoverd.clone();
-        let updates = flynn_update::drive(cluster, store, settings.id.to_string(), move || members.hosts());
+        let updates = flynn_update::drive(cluster.clone(), store, settings.id.to_string(), move || members.hosts());
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));
         let isolation = isolation::Enforcer::new(settings, Arc::clone(&host), &discoverd, client.clone())?;
         tokio::spawn(stop.clone().run_until_cancelled_owned(isolation.run(network_sender.subscribe())));
         maintenance::start(&client, &logs, &volumes, &stop);
         let disk = disk::watch(Arc::clone(&host), volumes.clone(), logs.clone(), Arc::clone(settings));
         tokio::spawn(stop.clone().run_until_cancelled_owned(disk));
-        let cluster = flynn_lifecycle::Cluster::new(client.clone(), settings.auth_key.clone());
-        let removed = follow_lifecycle(settings, &cluster, &discoverd, membership, &client, &stop);
-        let monitor = flynn_repair::monitor(
-            flynn_repair::Cluster::new(client.clone(), settings.auth_key.as_ref().map(|key| key.expose().clone())),
-            discovery::own_instance(settings, settings.options.http_port),
-        );
+        let lifecycle = flynn_lifecycle::Lifecycle::new(cluster.clone());
+        let removed = follow_lifecycle(settings, &lifecycle, &discoverd, membership, &client, &stop);
+        let monitor = flynn_repair::monitor(cluster, discovery::own_instance(settings, settings.options.http_port));
         tokio::spawn(stop.clone().run_until_cancelled_owned(monitor));
         info!(host_id = %settings.id, external_ip = %settings.external_ip, version = Stamp::own_version(), "the node is up");
         let _ = stop_on_error.disarm();
-        Ok(Self { host, discoverd, cluster, removed, volumes, database, registrations, network, stop })
+        Ok(Self { host, discoverd, lifecycle, removed, volumes, database, registrations, network, stop })
     }
 
     /// Waits until a client has shut discoverd down. The node cannot work without it.
@@ -183,7 +182,7 @@ impl Node {
     pub(super) async fn stop_jobs_and_shut_down(self) {
         self.host.begin_shutdown();
         let id = self.host.status().id;
-        if let Ok(Err(err)) = tokio::time::timeout(HANDOVER_TIMEOUT, self.cluster.hand_over_database(&id)).await {
+        if let Ok(Err(err)) = tokio::time::timeout(HANDOVER_TIMEOUT, self.lifecycle.hand_over_database(&id)).await {
             info!(%err, "the database was not handed over");
         }
         self.host.stop_jobs().await;
@@ -195,7 +194,7 @@ impl Node {
 /// Starts this daemon's share in the hosts' lifecycle. Returns a token that its own removal cancels.
 fn follow_lifecycle(
     settings: &Settings,
-    cluster: &flynn_lifecycle::Cluster,
+    lifecycle: &flynn_lifecycle::Lifecycle,
     discoverd: &Discoverd,
     membership: Arc<Membership>,
     client: &Client,
@@ -203,7 +202,7 @@ fn follow_lifecycle(
 ) -> CancellationToken {
     let (members, lost_after) = (discoverd.clone(), Duration::from_secs(settings.options.lost_after));
     let driver =
-        flynn_lifecycle::drive(cluster.clone(), settings.id.to_string(), lost_after, move || members.members());
+        flynn_lifecycle::drive(lifecycle.clone(), settings.id.to_string(), lost_after, move || members.members());
     tokio::spawn(stop.clone().run_until_cancelled_owned(driver));
     let removed = CancellationToken::new();
     let (removal, signal) = (removal::wait_until_removed(discoverd.clone(), client.clone()), removed.clone());
@@ -310,7 +309,7 @@ async fn start_discoverd(
     let host = Arc::clone(host);
     config.trust = Trust::new(move |client| match host.caller(client) {
         // A new host learns the cluster's network only with its first lease.
-        Caller::Host if membership.is_container(client) => Caller::Component(Component::Other),
+        Caller::Host if membership.is_container(client) => Caller::Component(Grant::NONE),
         caller => caller,
     });
     if let Some(seconds) = settings.options.replace_voters_after {

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// Where the configuration file is unless `FLYNN_HOST_CONFIG` names another.
 pub(crate) const CONFIG_FILE: &str = "/etc/flynn/host.json";
+/// Port of discoverd.
+pub(super) const DISCOVERD_PORT: u16 = 1111;
 const DEFAULT_PARTITIONS: &str = "system=cpu_shares:4096 background=cpu_shares:4096 user=cpu_shares:8192";
 const MANDATORY_PARTITIONS: [&str; 3] = ["user", "system", "background"];
 const DEFAULT_JOB_CONCURRENCY: usize = 4;

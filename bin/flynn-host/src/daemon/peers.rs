@@ -3,8 +3,7 @@
 use async_trait::async_trait;
 use flynn_discoverd_client::Client;
 use flynn_host::HostResolver;
-
-use super::discovery::HOST_SERVICE;
+use flynn_types::discoverd::HOST_SERVICE;
 
 /// Finds hosts by their registrations in discoverd.
 pub(super) struct DiscoverdPeers(pub(super) Client);

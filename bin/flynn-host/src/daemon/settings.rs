@@ -15,10 +15,8 @@ use flynn_volume::ProviderChoice;
 
 use super::container_network;
 use super::identity::Identity;
+use super::options::DISCOVERD_PORT;
 use super::options::{self, Options, Partition};
-
-/// Port of discoverd.
-pub(super) const DISCOVERD_PORT: u16 = 1111;
 
 /// Has no `Debug`, because `arguments` may contain the key.
 pub(super) struct Settings {

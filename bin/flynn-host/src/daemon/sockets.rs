@@ -9,7 +9,8 @@ use anyhow::{Context as _, bail};
 use flynn_handover::InheritedFds;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::settings::{DISCOVERD_PORT, Settings};
+use super::options::DISCOVERD_PORT;
+use super::settings::Settings;
 
 pub(super) const HTTP: &str = "http";
 pub(super) const DISCOVERD: &str = "discoverd";

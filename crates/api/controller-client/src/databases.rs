@@ -18,6 +18,11 @@ impl Client {
         self.http.send_json(Method::PUT, &path, formation).await
     }
 
+    /// Starts the deletion of an app, even if the app is a part of the platform.
+    pub async fn force_delete_app(&self, app: &str) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, &format!("/apps/{}?force=true", path_segment(app))).await
+    }
+
     /// Returns the id of the key with which the controller has last encrypted all stored secrets.
     pub async fn encryption_key_id(&self) -> Result<Option<String>, ClientError> {
         self.http.get_json("/cluster/encryption-key-id").await

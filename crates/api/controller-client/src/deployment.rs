@@ -27,9 +27,23 @@ impl Client {
         &self,
         app: &str,
         release: &str,
+        on_event: impl FnMut(&DeploymentEvent),
+    ) -> Result<(), DeployError> {
+        self.follow_deployment(self.deploy(app, release).await?, on_event).await
+    }
+
+    /// Like [`Self::deploy_and_wait`], but the release may remove a process type of the platform.
+    pub async fn force_deploy_and_wait(&self, app: &str, release: &str) -> Result<(), DeployError> {
+        let path = format!("/apps/{}/deploy?force=true", flynn_http_client::path_segment(app));
+        let deployment = self.http.send_json(http::Method::POST, &path, &serde_json::json!({"id": release})).await?;
+        self.follow_deployment(deployment, |_| {}).await
+    }
+
+    async fn follow_deployment(
+        &self,
+        deployment: Deployment,
         mut on_event: impl FnMut(&DeploymentEvent),
     ) -> Result<(), DeployError> {
-        let deployment = self.deploy(app, release).await?;
         // The first release of an app has nothing to replace.
         if deployment.finished_at.is_some_and(|at| at.is_set()) {
             return Ok(());

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
 use flynn_http::ClientError;
+use flynn_lease::Leases;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::error::{ApiError, ErrorCode, with_causes};
 use flynn_types::host::JobIdentity;
 use tracing::warn;
 
-use crate::leases::{self, Leases, Owner};
+use crate::leases::{self, Owner};
 use crate::{Allow, Caller};
 
-const HOST_SERVICE: &str = "flynn-host";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identifies callers. It caches nothing: guarded requests are rare, and addresses are reused.
@@ -76,11 +77,11 @@ impl Identities {
         let (Some(discoverd), IpAddr::V4(ip), false) = (discoverd, ip, ip.is_loopback()) else {
             return Ok(if ip.is_loopback() { Caller::Host } else { Caller::Stranger });
         };
-        let leases = discoverd.document::<Leases>(leases::SERVICE).read().await?;
-        match leases.as_ref().and_then(|leases| leases.value.owner(ip)) {
+        let leases = discoverd.document::<Leases>(flynn_lease::SERVICE).read().await?;
+        match leases.as_ref().and_then(|leases| leases::owner(&leases.value, ip)) {
             None => Ok(Caller::Stranger),
             Some(Owner::Host) => Ok(Caller::Host),
-            Some(Owner::ContainerOf(host)) => ask_host(discoverd, host, ip).await,
+            Some(Owner::ContainerOf(host)) => ask_host(discoverd, host.as_str(), ip).await,
         }
     }
 }

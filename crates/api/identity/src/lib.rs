@@ -16,6 +16,7 @@ mod endpoints;
 mod identities;
 mod leases;
 
-pub use caller::{Allow, Caller, Component};
+pub use caller::{Allow, Caller};
 pub use endpoints::{Endpoints, Rule};
+pub use flynn_catalogue::{Grant, Right};
 pub use identities::{Identities, is_local_address};

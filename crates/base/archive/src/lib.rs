@@ -2,19 +2,15 @@
 //! the Go implementation in both directions.
 //!
 //! [`Writer`] writes an archive and returns its checksums. [`Archive`] reads one and can [`check`](Archive::check)
-//! them. [`backup`] defines the members of a cluster backup.
+//! them. `flynn-backup` defines the members of a cluster backup.
 //!
 //! **Invariant:** only JSON members are ever held in memory as a whole.
 //! **Invariant:** a truncated archive is rejected, even if some members are readable.
 
 #![forbid(unsafe_code)]
 
-pub mod backup;
 mod encrypted;
-pub mod postgres;
 mod read;
-pub mod restore;
-pub mod runner;
 mod write;
 
 pub use encrypted::Recipients;

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod credentials;
 mod events;
 mod extract;
 mod failure;
@@ -17,6 +18,7 @@ mod shared_body;
 mod stall;
 mod status;
 
+pub use credentials::Authorization;
 pub use events::{sse, sse_every, sse_items, wants_events};
 pub use extract::{Json, MAX_BODY};
 pub use failure::Failure;

@@ -3,13 +3,14 @@
 
 use std::sync::LazyLock;
 
+use flynn_catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
 const MARKER: &[u8; 32] = b"<flynn release stamp 7c1e94b0d2>";
-/// Holds root metadata with about 40 keys.
-const SLOT_SIZE: usize = 16 << 10;
+/// Holds root metadata with about 40 keys, and a catalogue of about 50 components.
+const SLOT_SIZE: usize = 64 << 10;
 
 /// The marker, then the stamp as JSON, then zeros.
 static SLOT: [u8; SLOT_SIZE] = {
@@ -26,13 +27,15 @@ pub struct Stamp {
     pub url: Option<String>,
     /// TUF root metadata, which lists the keys that it trusts.
     pub root: String,
+    /// The text of a catalogue that replaces the standard one.
+    pub catalogue: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum StampError {
     #[error("the program has {0} empty slots for its version instead of one")]
     Slots(usize),
-    #[error("the address and the root keys exceed {SLOT_SIZE} bytes")]
+    #[error("the address, the root keys and the catalogue exceed {SLOT_SIZE} bytes")]
     TooLarge,
 }
 
@@ -48,6 +51,13 @@ impl Stamp {
     pub fn own_version() -> &'static str {
         static TEXT: LazyLock<Option<String>> = LazyLock::new(|| Stamp::own().map(|stamp| stamp.version.to_string()));
         TEXT.as_deref().or(option_env!("FLYNN_VERSION")).unwrap_or("dev")
+    }
+
+    /// Switches to the catalogue of the program's release, if that has its own. Call this at the start of `main`.
+    pub fn install_catalogue() {
+        if let Some(text) = Self::own().and_then(|stamp| stamp.catalogue.as_ref()) {
+            text.parse::<Catalogue>().expect("flynn-publish has parsed the catalogue").install();
+        }
     }
 
     fn read(slot: &[u8]) -> Option<Self> {
@@ -74,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_program_is_stamped_once() {
-        let stamp = Stamp { version: "v20270101.0".parse().unwrap(), url: None, root: "{\0}".to_owned() };
+        let stamp =
+            Stamp { version: "v20270101.0".parse().unwrap(), url: None, catalogue: None, root: "{\0}".to_owned() };
         let mut program = [b"code".as_slice(), &SLOT, MARKER, b"more code"].concat();
         assert_eq!(Stamp::read(&program[4..]), None);
         stamp.write(&mut program).unwrap();

@@ -9,7 +9,8 @@ use serde_json::value::RawValue;
 
 use crate::host::{is_default, null_as_default};
 
-/// Platform services. Apps can look them up, but cannot join or change them.
+/// The services that every release reserves. Apps can look them up, but cannot join or change them. The catalogue of
+/// components reserves further ones.
 const PLATFORM_SERVICES: [&str; 20] = [
     "blobstore",
     "cluster-monitor",
@@ -18,7 +19,7 @@ const PLATFORM_SERVICES: [&str; 20] = [
     "controller-worker",
     "discoverd",
     "flannel",
-    "flynn-host",
+    HOST_SERVICE,
     crate::roster::SERVICE,
     crate::network::SERVICE,
     MEMBERSHIP_SERVICE,
@@ -33,6 +34,8 @@ const PLATFORM_SERVICES: [&str; 20] = [
     "tarreceive",
 ];
 
+/// Each daemon registers its API here, with the host's `id` in the metadata.
+pub const HOST_SERVICE: &str = "flynn-host";
 /// Its metadata says whether the hosts have a secret, and from where others may join.
 pub const MEMBERSHIP_SERVICE: &str = "flynn-membership";
 /// Its metadata is a [`ControllerMeta`].

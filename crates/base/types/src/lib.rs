@@ -24,7 +24,6 @@ pub mod id;
 pub mod image;
 pub mod init;
 pub mod network;
-pub mod platform;
 pub mod resource;
 pub mod roster;
 pub mod router;

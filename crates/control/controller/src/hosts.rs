@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use flynn_host_client::Client;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::ApiError;
 use rand::seq::SliceRandom as _;
 
 use crate::error::{Error, Result};
 use crate::state::ApiState;
-
-/// Where hosts register.
-const SERVICE: &str = "flynn-host";
 
 /// A host and a client of it.
 pub(crate) struct Host {
@@ -25,7 +23,7 @@ pub(crate) struct Host {
 pub(crate) async fn all(api: &ApiState) -> Result<Vec<Host>> {
     let discoverd = api.discoverd.as_ref();
     let discoverd = discoverd.ok_or_else(|| ApiError::unavailable("hosts are not known: there is no discoverd"))?;
-    let instances = match discoverd.instances(SERVICE).await {
+    let instances = match discoverd.instances(HOST_SERVICE).await {
         Ok(instances) => instances,
         Err(err) if err.is_not_found() => Vec::new(),
         Err(err) => return Err(ApiError::unavailable(format!("hosts cannot be found: {err}")).into()),

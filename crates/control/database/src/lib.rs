@@ -3,7 +3,7 @@
 //! [`options_from_vars`] reads the database's address, and [`pool`] keeps connections to it. [`acquire`] and [`begin`]
 //! take one and retry during a failover, [`listen`] receives notifications, and [`wait_writable`] waits at startup
 //! until the database accepts writes. [`migrate_alone`] and [`apply_migration`] migrate a component's schema.
-//! [`encryption`] has the keys for the secrets in the controller's database.
+//! [`encryption`] has the keys for the secrets in the controller's database, and [`tasks`] has its background tasks.
 //!
 //! **Invariant:** a pool never hands out a connection to a read-only server, such as a deposed primary. It closes such
 //! connections, and callers wait until the name resolves to the new primary.
@@ -18,6 +18,7 @@ mod migrate;
 mod options;
 pub mod owners;
 mod pool;
+pub mod tasks;
 
 pub use liveness::connect;
 pub use migrate::{apply_migration, migrate_alone};

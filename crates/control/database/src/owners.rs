@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use flynn_catalogue::Catalogue;
 use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
 use flynn_types::discoverd::{CONTROLLER_SERVICE, ControllerMeta};
-use flynn_types::platform::PlatformApp;
 use sqlx::PgConnection;
 
 /// The apps that have a role's database as a resource.
@@ -34,7 +34,7 @@ pub async fn by_role(sql: &mut PgConnection) -> sqlx::Result<BTreeMap<String, Ow
     let mut owners = BTreeMap::<String, Owner>::new();
     for (role, app, is_system) in rows {
         let owner = owners.entry(role).or_default();
-        owner.is_platform |= is_system && PlatformApp::named(&app).is_some();
+        owner.is_platform |= is_system && Catalogue::own().component(&app).is_some();
         owner.apps.push(app);
     }
     Ok(owners)

@@ -20,6 +20,8 @@ mod server;
 use std::sync::Arc;
 
 use flynn_controller_client::Client;
+use flynn_database::tasks::Task;
+use flynn_types::id::AppId;
 use sqlx::PgPool;
 use tokio_util::sync::CancellationToken;
 
@@ -40,13 +42,13 @@ pub(crate) struct Context {
 impl Context {
     /// Runs the handler for the job's class.
     async fn work(&self, job: Job, lease: Arc<Lease>, stop: CancellationToken) -> JobOutcome {
-        match job.class.as_str() {
-            "deployment" => deploy::run(self, &job, lease, stop).await,
-            "app_deletion" => deletion::app(self, &job, &lease).await,
-            "app_garbage_collection" => deletion::old_releases(self, &job, &lease).await,
-            "domain_migration" => domain_migration::run(self, &job, &lease, &stop).await,
-            "release_cleanup" => deletion::release_files(self, &job, &lease).await,
-            unknown => JobOutcome::Failed(format!("unknown job type: {unknown:?}")),
+        match Task::parse(&job.class, &job.args) {
+            Ok(Task::Deployment(task)) => deploy::run(self, &job, task.id, lease, stop).await,
+            Ok(Task::AppDeletion(app)) => deletion::app(self, app.id, &lease).await,
+            Ok(Task::AppGarbageCollection(task)) => deletion::old_releases(self, AppId::new(task.app_id), &lease).await,
+            Ok(Task::DomainMigration(migration)) => domain_migration::run(self, &migration.id, &lease, &stop).await,
+            Ok(Task::ReleaseCleanup(task)) => deletion::release_files(self, task, &lease).await,
+            Err(err) => JobOutcome::Failed(err.to_string()),
         }
     }
 }

@@ -8,7 +8,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use flynn_http::Failure;
-use flynn_identity::{Allow, Component, Endpoints, Identities, Rule};
+use flynn_identity::{Allow, Endpoints, Identities, Right, Rule};
 use flynn_types::error::ApiError;
 use flynn_types::sirenia::{DatabaseInfo, IdKey, Role, Status, Tunables};
 use serde_json::json;
@@ -40,9 +40,9 @@ fn endpoints<P: crate::Position>() -> Endpoints<Arc<Api<P>>> {
     Endpoints::default()
         .route(Method::GET, "/.well-known/status", Allow::Anyone, well_known::<P>)
         .route(Method::GET, "/status", Allow::Anyone, status::<P>)
-        .route(Method::POST, "/stop", Allow::HostsAnd(&[Component::Worker]), stop::<P>)
-        .route(Method::GET, "/tunables", Allow::HOSTS, tunables::<P>)
-        .route(Method::POST, "/tunables", Allow::HOSTS, tune::<P>)
+        .route(Method::POST, "/stop", Allow::HostsAnd(Right::StopDatabasePeers), stop::<P>)
+        .route(Method::GET, "/tunables", Allow::Hosts, tunables::<P>)
+        .route(Method::POST, "/tunables", Allow::Hosts, tune::<P>)
 }
 
 /// The API's routes.

@@ -34,7 +34,7 @@ struct Shared {
 fn endpoints() -> Endpoints<Shared> {
     Endpoints::default()
         .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
-        .route(Method::GET, "/.well-known/single-copies/{without}", Allow::HOSTS, single_copies)
+        .route(Method::GET, "/.well-known/single-copies/{without}", Allow::Hosts, single_copies)
         .fallback(keys::RULES, handle)
 }
 

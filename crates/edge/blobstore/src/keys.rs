@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use base64::Engine as _;
+use flynn_http::Authorization;
 use flynn_identity::{Allow, Rule};
 use flynn_types::secret::Secret;
-use http::{HeaderMap, Method, header};
+use http::{HeaderMap, Method};
 
 /// The requests for files, as [`Keys::allow`] decides them.
 pub(crate) const RULES: [Rule; 7] = [
@@ -60,20 +60,15 @@ fn is_private(method: &Method, name: &str) -> bool {
 }
 
 fn request_key(headers: &HeaderMap) -> Option<String> {
-    let (kind, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    if kind.eq_ignore_ascii_case("bearer") {
-        return Some(credentials.trim().to_owned());
-    }
-    if !kind.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let decoded = base64::prelude::BASE64_STANDARD.decode(credentials.trim()).ok()?;
-    String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
+    let (Authorization::Bearer(key) | Authorization::Basic { password: key, .. }) = Authorization::of(headers)?;
+    Some(key)
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
     use http::HeaderValue;
+    use http::header;
 
     use super::*;
 

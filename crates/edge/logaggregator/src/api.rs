@@ -11,7 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use bytes::Bytes;
 use flynn_http::Failure;
-use flynn_identity::{Allow, Component, Endpoints, Identities, Rule};
+use flynn_identity::{Allow, Endpoints, Identities, Right, Rule};
 use flynn_types::host::SinkCursor;
 use flynn_types::status::Status;
 use futures_util::{Stream, StreamExt as _};
@@ -37,10 +37,10 @@ struct Shared {
 fn endpoints() -> Endpoints<Shared> {
     Endpoints::default()
         .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
-        .route(Method::GET, "/log/{channel}", Allow::HostsAnd(&[Component::Controller]), log)
-        .route(Method::DELETE, "/log/{channel}", Allow::HostsAnd(&[Component::Worker]), delete_log)
-        .route(Method::GET, "/cursors", Allow::HOSTS, cursors)
-        .route(Method::GET, "/snapshot", Allow::HostsAnd(&[Component::LogAggregator]), snapshot)
+        .route(Method::GET, "/log/{channel}", Allow::HostsAnd(Right::ReadLogs), log)
+        .route(Method::DELETE, "/log/{channel}", Allow::HostsAnd(Right::DeleteLogs), delete_log)
+        .route(Method::GET, "/cursors", Allow::Hosts, cursors)
+        .route(Method::GET, "/snapshot", Allow::HostsAnd(Right::CopyLogs), snapshot)
 }
 
 pub(crate) fn router(

@@ -49,7 +49,7 @@ pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, identities:
 
 async fn connection(stream: TcpStream, peer: SocketAddr, store: Arc<Store>, identities: Identities) {
     // A line names its app, so a job could write to the log of any other.
-    if let Err(err) = identities.check(peer.ip(), Allow::HOSTS).await {
+    if let Err(err) = identities.check(peer.ip(), Allow::Hosts).await {
         debug!(%peer, %err, "closing a connection");
         return;
     }

@@ -26,7 +26,7 @@ fn endpoints() -> Endpoints<Api> {
     Endpoints::default()
         .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
         .route(Method::GET, "/metrics", Allow::Anyone, serve_metrics)
-        .route(Method::GET, "/events", Allow::HOSTS, events)
+        .route(Method::GET, "/events", Allow::Hosts, events)
 }
 
 /// Returns the endpoints of the router's own API with their callers.

@@ -137,11 +137,6 @@ impl DnsServer {
         Ok(Self { shared, udp, tcp, shutdown, tasks })
     }
 
-    /// Returns the addresses of the UDP sockets.
-    pub fn local_addrs(&self) -> Vec<SocketAddr> {
-        self.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
-    }
-
     /// Duplicates all sockets for a successor. Both servers handle queries until this one shuts down.
     pub fn sockets(&self) -> io::Result<Sockets> {
         Ok(Sockets {

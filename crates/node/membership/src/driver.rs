@@ -30,7 +30,6 @@ const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
 const SWITCH_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Lets all hosts read who creates the secret, before that host stops answering in clear text.
 const SWITCH_DELAY: Duration = Duration::from_millis(500);
-const LEASE_SERVICE: &str = "flannel";
 
 /// Returns a document of the local registry with its index, or the default and 0.
 fn read<T: DeserializeOwned + Default>(registry: &RegistryHandle, service: &str) -> (T, u64) {
@@ -59,9 +58,9 @@ impl Membership {
         let registry = discoverd.registry();
         let (mut lease_index, mut applied, mut repaired_at) = (None, BTreeMap::new(), Instant::now());
         loop {
-            let index = registry.meta_index(LEASE_SERVICE);
+            let index = registry.meta_index(flynn_network::lease::SERVICE);
             if index != std::mem::replace(&mut lease_index, index) && index.is_some() {
-                self.adopt_leases(&read(&registry, LEASE_SERVICE).0);
+                self.adopt_leases(&read(&registry, flynn_network::lease::SERVICE).0);
             }
             let nodes = &ipv4(discoverd.known_addresses()) | &self.config.peers;
             {

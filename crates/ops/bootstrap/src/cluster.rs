@@ -26,14 +26,15 @@ pub(crate) struct Host {
     pub(crate) client: HostClient,
 }
 
-/// The hosts, and a discoverd client that can use any of them.
+/// The hosts that the operator named, and a discoverd client that can use any of them. They are asked by address, because
+/// discovery may have no leader yet.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct InitialHosts {
     pub(crate) hosts: Vec<Host>,
     pub(crate) discoverd: Discoverd,
 }
 
-impl Cluster {
+impl InitialHosts {
     /// Waits until `options.min_hosts` hosts respond.
     pub(crate) async fn wait_for_hosts(options: &Options) -> Result<Self> {
         let clients = options.hosts.iter().map(|url| {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::backup::{self, Backup, OldApp, OldApps, RESTORE_STEP, RestoreOutput};
-use crate::cluster::Cluster;
+use crate::cluster::InitialHosts;
 use crate::error::Result;
 use crate::options::Options;
 use crate::records::GeneratedSecret;
@@ -26,7 +26,7 @@ pub(crate) type EnvLookup = dyn Fn(&str) -> Option<String> + Send + Sync;
 /// The inputs of one step.
 pub(crate) struct Context<'a> {
     pub(crate) options: &'a Options,
-    pub(crate) cluster: &'a Cluster,
+    pub(crate) cluster: &'a InitialHosts,
     pub(crate) backup: Option<&'a Backup>,
     pub(crate) env: &'a EnvLookup,
     /// The id of the step that generated the controller's key.

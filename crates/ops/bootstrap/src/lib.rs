@@ -14,6 +14,7 @@ mod action;
 mod add_command;
 mod backup;
 mod cluster;
+mod components;
 mod context;
 mod error;
 mod manifest;

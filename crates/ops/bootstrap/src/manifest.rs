@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use flynn_catalogue::Catalogue;
 use serde_json::Value;
 
-use crate::action;
 use crate::error::{Result, ResultExt as _, failure};
 use crate::step::Step;
+use crate::{action, components};
 
 /// Steps in their order.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +24,9 @@ impl Manifest {
     /// # Errors
     /// Fails if the text is not a list of steps, a step lacks a unique id or a known action, or an image is missing.
     pub fn parse(text: &str, images: &Path) -> Result<Self> {
-        let mut steps: Vec<Value> = serde_json::from_str(text).with_context(|| "read the bootstrap manifest".into())?;
+        let steps: Vec<Value> = serde_json::from_str(text).with_context(|| "read the bootstrap manifest".into())?;
+        let mut steps = components::expand(&steps, Catalogue::own())?;
+
         let mut ids = std::collections::BTreeSet::new();
         let parsed = steps.iter_mut().map(|step| {
             insert_images(step, images)?;
@@ -136,11 +139,12 @@ mod tests {
                 _ => Vec::new(),
             }
         }
-        let manifest = serde_json::from_str(crate::STANDARD_MANIFEST).unwrap();
+        let steps: Vec<Value> = serde_json::from_str(crate::STANDARD_MANIFEST).unwrap();
+        let manifest = components::expand(&steps, Catalogue::own()).unwrap().into();
         let mut all = services(&manifest);
         assert!(all.contains(&"controller"));
-        all.retain(|name| !flynn_types::discoverd::is_platform_service(name));
-        assert!(all.is_empty(), "`flynn_types::discoverd` does not know {all:?}");
+        all.retain(|name| !Catalogue::own().reserves_service(name));
+        assert!(all.is_empty(), "the catalogue does not reserve {all:?}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::action::{Action, Outcome};
 use crate::backup::{self, Backup};
-use crate::cluster::Cluster;
+use crate::cluster::InitialHosts;
 use crate::context::{Context, EnvLookup, Recorder};
 use crate::error::{Error, Result, ResultExt as _, error_chain, failure};
 use crate::manifest::Manifest;
@@ -22,7 +22,7 @@ const KEY_ACTION: &str = "gen-random";
 /// Owns everything that outlives a step.
 struct Runner {
     options: Options,
-    cluster: Cluster,
+    cluster: InitialHosts,
     state: State,
     report: Report,
     /// The id of the step that generated the controller's key.
@@ -54,7 +54,7 @@ pub async fn bootstrap(
     let online = Step { id: "online-hosts".into(), action: "check".into(), fields: serde_json::Map::new() };
     report.start(&online);
     let cluster =
-        Cluster::wait_for_hosts(&options).await.inspect_err(|err| report.error(&online, &error_chain(err)))?;
+        InitialHosts::wait_for_hosts(&options).await.inspect_err(|err| report.error(&online, &error_chain(err)))?;
     let mut runner = Runner { options, cluster, state, report, key_step: None, backup, var };
     runner.refuse_a_foreign_cluster().await.inspect_err(|err| runner.report.error(&online, &error_chain(err)))?;
     match &runner.backup {

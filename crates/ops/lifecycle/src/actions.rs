@@ -8,20 +8,17 @@ use flynn_types::host::{PullCoordinate, VolumeInfo};
 use flynn_types::roster::{Absences, SNAPSHOT_OF, moving_tag};
 
 use crate::plan::{Action, Move, Tags};
-use crate::{Cluster, LifecycleError, cluster, database};
+use crate::{Lifecycle, LifecycleError, database, lifecycle};
 
-/// The service whose metadata has the hosts' subnets.
-const NETWORK: &str = "flannel";
-
-impl Cluster {
+impl Lifecycle {
     pub(crate) async fn execute(&self, action: &Action) -> Result<(), LifecycleError> {
         match action {
             Action::HandOver { service, kind, peer } => {
-                database::hand_over(&self.discoverd, service, kind, peer).await?;
+                database::hand_over(&self.cluster.discoverd, service, kind, peer).await?;
                 self.host(&peer.host).await?.stop_job(&peer.job).await?;
             }
             Action::Decommission { app, volume } => {
-                self.updates.controller().await?.decommission_volume(app, volume).await?;
+                self.cluster.controller().await?.decommission_volume(app, volume).await?;
             }
             Action::SetTags(tags) => self.set_tags(tags).await?,
             Action::StopJob { host, job } => self.host(host).await?.stop_job(job).await?,
@@ -58,7 +55,7 @@ impl Cluster {
             target.destroy_volume(&received?.id).await?;
         }
         let jobs = source.jobs(true).await?;
-        match jobs.values().map(cluster::job).find(|job| job.volumes.iter().any(|id| current.has_source(id))) {
+        match jobs.values().map(lifecycle::job).find(|job| job.volumes.iter().any(|id| current.has_source(id))) {
             Some(job) => Err(LifecycleError::Other(format!("job {} used the volume while it was copied", job.id))),
             None => Ok(()),
         }
@@ -72,7 +69,7 @@ impl Cluster {
             let mut leases = leases?;
             (removed.iter().filter(|host| leases.forget(host)).count() > 0).then_some(leases)
         };
-        Ok(self.discoverd.document(NETWORK).update(forget).await.map(drop)?)
+        Ok(self.cluster.discoverd.document(flynn_network::lease::SERVICE).update(forget).await.map(drop)?)
     }
 }
 

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use flynn_cluster_client::Leadership;
 use flynn_types::discoverd::EventKind;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::error::with_causes;
-use flynn_update::Leadership;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::cluster::HOSTS;
 use crate::plan::{self, Action, Step};
 use crate::presence::Presence;
-use crate::{Cluster, LifecycleError, Outcome, Progress, Roster};
+use crate::{Lifecycle, LifecycleError, Outcome, Progress, Roster};
 
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two looks at a cluster in which a step waits.
@@ -26,25 +26,29 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Drains, patches and replaces hosts while this one leads. `members` returns the host of each Raft node, or `None`
 /// while there is no majority. Never returns.
 pub async fn drive(
-    cluster: Cluster,
+    lifecycle: Lifecycle,
     own_host: String,
     lost_after: Duration,
     members: impl Fn() -> Option<BTreeMap<u64, String>>,
 ) {
-    let mut leadership = Leadership::new(&cluster.discoverd, own_host);
+    let mut leadership = Leadership::new(&lifecycle.cluster.discoverd, own_host);
     loop {
         leadership.wait_until_leading().await;
-        let mut driver = Driver { cluster: cluster.clone(), paused_at: BTreeMap::new() };
+        let mut driver = Driver { lifecycle: lifecycle.clone(), paused_at: BTreeMap::new() };
         tokio::select! {
-            () = track_presence(&cluster, lost_after, &members) => {}
+            () = track_presence(&lifecycle, lost_after, &members) => {}
             () = driver.run() => {}
             () = leadership.wait_until_deposed() => {}
         }
     }
 }
 
-async fn track_presence(cluster: &Cluster, lost_after: Duration, members: &impl Fn() -> Option<BTreeMap<u64, String>>) {
-    let (mut hosts, mut revisions) = (cluster.discoverd.watch(HOSTS), cluster.document().watch());
+async fn track_presence(
+    lifecycle: &Lifecycle,
+    lost_after: Duration,
+    members: &impl Fn() -> Option<BTreeMap<u64, String>>,
+) {
+    let (mut hosts, mut revisions) = (lifecycle.cluster.discoverd.watch(HOST_SERVICE), lifecycle.document().watch());
     while hosts.next().await.kind != EventKind::Current {}
     let mut roster = Roster::default();
     let mut silent_since = BTreeMap::new();
@@ -70,7 +74,7 @@ async fn track_presence(cluster: &Cluster, lost_after: Duration, members: &impl 
         presence.apply(&mut changed, lost_after);
         if changed != roster {
             info!(absent = ?changed.absences.absent, "the absent hosts change");
-            if let Err(err) = cluster.change_roster(|roster| presence.apply(roster, lost_after)).await {
+            if let Err(err) = lifecycle.change_roster(|roster| presence.apply(roster, lost_after)).await {
                 debug!(err = with_causes(&err), "cannot record the absent hosts");
             }
         }
@@ -78,14 +82,15 @@ async fn track_presence(cluster: &Cluster, lost_after: Duration, members: &impl 
 }
 
 struct Driver {
-    cluster: Cluster,
+    lifecycle: Lifecycle,
     /// By host: when the job of its current move was stopped.
     paused_at: BTreeMap<String, Instant>,
 }
 
 impl Driver {
     async fn run(&mut self) {
-        let (mut hosts, mut revisions) = (self.cluster.discoverd.watch(HOSTS), self.cluster.document().watch());
+        let (mut hosts, mut revisions) =
+            (self.lifecycle.cluster.discoverd.watch(HOST_SERVICE), self.lifecycle.document().watch());
         let mut passes_at_rest = 0;
         let mut has_failed = false;
         loop {
@@ -121,15 +126,15 @@ impl Driver {
 
     /// Carries out at most one action. Returns the delay until the next pass, or `None` if nothing is under way.
     async fn pass(&mut self, asks_hosts: bool) -> Result<Option<Duration>, LifecycleError> {
-        let cluster = self.cluster.clone();
-        if !asks_hosts && cluster.is_at_rest().await? {
+        let lifecycle = self.lifecycle.clone();
+        if !asks_hosts && lifecycle.is_at_rest().await? {
             return Ok(None);
         }
-        let view = cluster.observe().await?;
-        cluster.release_subnets(&view.roster.absences).await?;
+        let view = lifecycle.observe().await?;
+        lifecycle.release_subnets(&view.roster.absences).await?;
         let repair = plan::replace_gone(&view).inspect(|step| info!(step = step.progress.text, "a host is gone"));
         if let Some(action) = repair.and_then(|step| step.action).or_else(|| plan::abandoned_copy(&view)) {
-            return cluster.execute(&action).await.map(|()| Some(Duration::ZERO));
+            return lifecycle.execute(&action).await.map(|()| Some(Duration::ZERO));
         }
         let mut steps: BTreeMap<_, _> =
             view.hosts.keys().filter_map(|id| Some((id.clone(), plan::drain(&view, id)?))).collect();
@@ -147,12 +152,12 @@ impl Driver {
                 }
             }
         };
-        cluster.change_roster(record).await?;
+        lifecycle.change_roster(record).await?;
         if let Some((id, step, action)) = steps.iter().find_map(|(id, step)| Some((id, step, step.action.as_ref()?))) {
             return self.act(id, &step.progress.text, action).await.map(Some);
         }
         if let Some(patch) = view.roster.running_patch() {
-            cluster.advance_patch(patch, &view).await?;
+            lifecycle.advance_patch(patch, &view).await?;
         }
         let waits = view.roster.running_patch().is_some()
             || steps.values().any(|step| step.progress.outcome == Outcome::Running);
@@ -160,7 +165,7 @@ impl Driver {
     }
 
     async fn act(&self, host: &str, step: &str, action: &Action) -> Result<Duration, LifecycleError> {
-        let Err(err) = self.cluster.execute(action).await else {
+        let Err(err) = self.lifecycle.execute(action).await else {
             // A job takes its time to stop.
             return Ok(if matches!(action, Action::StopJob { .. }) { POLL_INTERVAL } else { Duration::ZERO });
         };
@@ -169,7 +174,7 @@ impl Driver {
         // Further attempts would keep the app down.
         if matches!(action, Action::Copy(_)) {
             let failure = Progress { text: format!("{step} failed: {err}"), outcome: Outcome::Failed };
-            self.cluster.change_roster(|roster| drop(roster.drains.insert(host.to_owned(), failure.clone()))).await?;
+            self.lifecycle.change_roster(|roster| drop(roster.drains.insert(host.to_owned(), failure.clone()))).await?;
         }
         Ok(RETRY_DELAY)
     }

@@ -10,9 +10,9 @@
 #![forbid(unsafe_code)]
 
 mod actions;
-mod cluster;
 mod database;
 mod driver;
+mod lifecycle;
 mod patch;
 pub mod patch_api;
 mod plan;
@@ -21,8 +21,8 @@ mod report;
 mod roster;
 mod view;
 
-pub use cluster::{Cluster, LifecycleError};
 pub use driver::drive;
+pub use lifecycle::{Lifecycle, LifecycleError};
 pub use plan::Removal;
 pub use report::Report;
 pub use roster::{Outcome, Patch, Progress, Roster};

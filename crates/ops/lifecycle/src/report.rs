@@ -5,18 +5,18 @@ mod records;
 mod render;
 
 use chrono::{DateTime, Utc};
+use flynn_cluster_client::Host;
 use flynn_membership::Policy;
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_types::database::DatabaseUsage;
-use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
 use flynn_types::roster::Absence;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::cluster::QUERY_TIMEOUT;
 use crate::database::{Database, POSTGRES};
-use crate::{Cluster, LifecycleError};
+use crate::lifecycle::QUERY_TIMEOUT;
+use crate::{Lifecycle, LifecycleError};
 use records::Records;
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -64,21 +64,21 @@ struct Warning {
     remedy: String,
 }
 
-impl Cluster {
+impl Lifecycle {
     /// Fails only without discoverd. Other parts that do not respond become warnings.
     pub async fn report(&self) -> Result<Report, LifecycleError> {
-        let hosts = self.registrations().await?.into_iter().map(|(id, instance)| self.host_row(id, instance));
+        let hosts = self.cluster.hosts().await?.into_iter().map(Self::host_row);
         let records = async {
-            tokio::time::timeout(QUERY_TIMEOUT, Records::read(self.updates.controller().await.ok()?)).await.ok()?
+            tokio::time::timeout(QUERY_TIMEOUT, Records::read(self.cluster.controller().await.ok()?)).await.ok()?
         };
-        let database = Database::observe(&self.discoverd, POSTGRES, POSTGRES);
+        let database = Database::observe(&self.cluster.discoverd, POSTGRES, POSTGRES);
         let (hosts, database, health, records, usages, releases) = tokio::join!(
             join_all(hosts),
             database,
-            self.updates.check_health(),
+            self.cluster.check_health(),
             records,
             self.usages(),
-            self.updates.hosts()
+            self.cluster.releases()
         );
 
         let mut report = Report { healthy: health.is_ok(), ..Report::default() };
@@ -89,7 +89,7 @@ impl Cluster {
         }
 
         // No other advice can be followed without a majority.
-        let discoverd = self.discoverd.clone().with_retry_timeout(QUERY_TIMEOUT);
+        let discoverd = self.cluster.discoverd.clone().with_retry_timeout(QUERY_TIMEOUT);
         if report.absent_hosts().next().is_some()
             && records.is_none()
             && !discoverd.raft_leader().await.is_ok_and(|leader| !leader.is_empty())
@@ -104,9 +104,9 @@ impl Cluster {
         }
         report.warn_of_hosts(records.is_some());
         report.add_drains(&roster);
-        let update = self.updates.document().read().await?.and_then(|state| state.value.running().cloned());
+        let update = self.cluster.running_update().await?;
         report.activities.extend(update.map(|update| format!("update to {}: {}", update.version, update.progress)));
-        report.warn_of_membership(&Policy::read(&self.discoverd).await?);
+        report.warn_of_membership(&Policy::read(&self.cluster.discoverd).await?);
 
         match database {
             Ok(database) => report.warn_of_database(&database),
@@ -127,12 +127,13 @@ impl Cluster {
     }
 
     async fn usages(&self) -> Option<Vec<DatabaseUsage>> {
-        let primary = PeerClient::of(&self.discoverd.leader(POSTGRES).await.ok()??).ok()?;
+        let primary = PeerClient::of(&self.cluster.discoverd.leader(POSTGRES).await.ok()??).ok()?;
         tokio::time::timeout(QUERY_TIMEOUT, primary.usages()).await.ok()?.ok()
     }
 
-    async fn host_row(&self, id: String, instance: Instance) -> HostRow {
-        let status = tokio::time::timeout(QUERY_TIMEOUT, async { self.client(&instance.addr)?.status().await }).await;
+    async fn host_row(host: Host) -> HostRow {
+        let id = host.id.to_string();
+        let status = tokio::time::timeout(QUERY_TIMEOUT, host.client.status()).await;
         let status = status.ok().and_then(Result::ok);
         let state = match &status {
             None => "down",
@@ -140,7 +141,7 @@ impl Cluster {
             Some(status) if status.network.is_none() => "joining",
             Some(_) => "active",
         };
-        let disk_used_percent = instance.meta.get("disk-used").and_then(|percent| percent.parse().ok());
+        let disk_used_percent = host.meta.get("disk-used").and_then(|percent| percent.parse().ok());
         HostRow { id, state, version: status.map(|status| status.version), disk_used_percent }
     }
 }

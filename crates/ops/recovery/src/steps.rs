@@ -29,10 +29,9 @@ impl Survivor {
         retry(async || self.promote_database().await).await?;
 
         report("starting the platform");
-        let repair =
-            flynn_repair::Cluster::new(self.discoverd.clone(), self.host_key.as_ref().map(|key| key.expose().clone()));
-        flynn_repair::fix(&repair, flynn_repair::Fix { min_hosts: 1, dry_run: false }, &mut report).await?;
-        let cluster = flynn_update::Cluster::new(self.discoverd.clone(), self.host_key.clone());
+        let cluster = &self.cluster;
+        flynn_repair::fix(cluster, &flynn_repair::Fix { min_hosts: 1, dry_run: false, images: None }, &mut report)
+            .await?;
         let controller = retry(async || Ok(cluster.controller().await?)).await?;
 
         report("giving up the data of the lost hosts");
@@ -47,8 +46,8 @@ impl Survivor {
     }
 
     async fn remove_lost_hosts(&self) -> anyhow::Result<()> {
-        let cluster = flynn_lifecycle::Cluster::new(self.discoverd.clone(), self.host_key.clone());
-        let change = cluster.change_roster(|roster| {
+        let lifecycle = flynn_lifecycle::Lifecycle::new(self.cluster.clone());
+        let change = lifecycle.change_roster(|roster| {
             for (node, host) in &self.situation.lost_nodes {
                 roster.absences.absent.insert(host.clone(), Absence::Removed);
                 roster.absences.removed_nodes.insert(*node);
@@ -59,16 +58,20 @@ impl Survivor {
 
         // No other host could take the jobs of a drain, and the monitor would wait for the others before each repair.
         self.host.undrain().await?;
-        self.discoverd.document(flynn_repair::SERVICE).update(|_| Some(json!({"enabled": true, "hosts": 1}))).await?;
+        self.cluster
+            .discoverd
+            .document(flynn_repair::SERVICE)
+            .update(|_| Some(json!({"enabled": true, "hosts": 1})))
+            .await?;
         Ok(())
     }
 
     async fn promote_database(&self) -> anyhow::Result<()> {
         // A singleton that finds two other peers would take them for new hosts, and wait for them.
-        let registered = self.discoverd.instances(POSTGRES).await?;
+        let registered = self.cluster.discoverd.instances(POSTGRES).await?;
         ensure!(registered.iter().all(|peer| self.runs(peer)), "peers of other hosts are still registered");
 
-        let document = self.discoverd.document::<ClusterState>(POSTGRES);
+        let document = self.cluster.discoverd.document::<ClusterState>(POSTGRES);
         let state = document.read().await?.context("the database has no state")?;
         if !state.value.singleton {
             let (_, peer) = self.own_peer(&state.value).context("the database's state has no peer on this host")?;
@@ -82,7 +85,7 @@ impl Survivor {
     async fn delete_files(&self, controller: &Controller, files: &[String]) -> anyhow::Result<()> {
         let Release { env, .. } = controller.current_release("blobstore").await?;
         let key = env.get("BLOBSTORE_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
-        let blobstore = self.discoverd.http("http://blobstore.discoverd").with_basic_auth(key);
+        let blobstore = self.cluster.discoverd.http("http://blobstore.discoverd").with_basic_auth(key);
 
         for name in files {
             let path =

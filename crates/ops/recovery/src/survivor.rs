@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use flynn_discoverd_client::Client as Discoverd;
+use flynn_cluster_client::Cluster;
 use flynn_host_client::Client as HostClient;
 use flynn_types::discoverd::Instance;
 use flynn_types::host::metadata;
-use flynn_types::secret::Secret;
 use flynn_types::sirenia::{ClusterState, Role};
 use sqlx::PgConnection;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -21,8 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Survivor {
     pub id: String,
-    pub(crate) discoverd: Discoverd,
-    pub(crate) host_key: Option<Secret>,
+    pub(crate) cluster: Cluster,
     pub(crate) api: flynn_http::Client,
     pub(crate) situation: Situation,
     pub(crate) host: HostClient,
@@ -31,15 +29,13 @@ pub struct Survivor {
 
 impl Survivor {
     /// Asks the daemon at `address`. Fails if its cluster needs no recovery, or cannot be recovered from this host.
-    pub async fn inspect(address: &str, discoverd: Discoverd, host_key: Option<Secret>) -> anyhow::Result<Self> {
-        let host = HostClient::new(&format!("http://{address}"), host_key.as_ref().map(|key| key.expose().as_str()))?;
+    pub async fn inspect(address: &str, cluster: Cluster) -> anyhow::Result<Self> {
+        let host = cluster.host_client(address)?;
         let id = host.status().await.context("this host's daemon must be running")?.id;
-        let api = flynn_update::Cluster::new(discoverd.clone(), host_key.clone())
-            .host_api(address, "")
-            .with_timeout(REQUEST_TIMEOUT);
+        let api = cluster.host_api(address, "").with_timeout(REQUEST_TIMEOUT);
         let situation = api.get_json(PATH).await?;
 
-        let survivor = Self { id, discoverd, host_key, api, situation, host, inspected_at: Instant::now() };
+        let survivor = Self { id, cluster, api, situation, host, inspected_at: Instant::now() };
         ensure!(
             survivor.database_role().is_some(),
             "this host has no copy of the database: recover on a host that has one, or use flynn-host bootstrap --from-backup on new hosts"

@@ -1,23 +1,17 @@
 //! Repair errors.
 
+use flynn_cluster_client::ClusterError;
 use flynn_discoverd_client::DiscoverdError;
-use flynn_http::ClientError;
 
 /// Why reading the cluster's state or starting a job failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("ask discovery for {service}")]
-    Discovery {
-        service: String,
-        #[source]
-        err: DiscoverdError,
-    },
-    #[error("ask host {host}")]
-    Host {
-        host: String,
-        #[source]
-        err: ClientError,
-    },
+    #[error("cannot ask discoverd")]
+    Discovery(#[from] DiscoverdError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("cannot ask the controller")]
+    Controller(#[from] flynn_controller_client::ClientError),
     /// A database's state document is invalid.
     #[error("the state of {service} in discovery cannot be read")]
     State {

@@ -11,15 +11,17 @@
 #![forbid(unsafe_code)]
 
 mod backoff;
-mod cluster;
+mod components;
 mod error;
 mod fix;
 mod monitor;
 mod plan;
+mod restart;
+mod view;
 
 pub use backoff::{Conditions, RestartBackoff};
-pub use cluster::{Cluster, View};
 pub use error::Error;
 pub use fix::{Fix, fix};
 pub use monitor::{SERVICE, monitor};
 pub use plan::{Component, DownComponent, Restart, missing};
+pub use view::View;

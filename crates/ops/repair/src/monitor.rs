@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use flynn_cluster_client::Cluster;
 use flynn_discoverd_client::Watch;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
@@ -12,9 +13,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 
 use crate::backoff::{Conditions, RestartBackoff};
-use crate::cluster::{CONTROLLER, Cluster, SCHEDULER};
 use crate::error::Result;
 use crate::plan::missing;
+use crate::view::{CONTROLLER, SCHEDULER, View};
 
 /// The monitors' service. Bootstrap enables repairs through its metadata.
 pub const SERVICE: &str = "cluster-monitor";
@@ -36,7 +37,7 @@ pub async fn monitor(cluster: Cluster, own: Instance) {
     while !discovery.settings().enabled {
         discovery.wait_for_change().await;
     }
-    let _registration = cluster.discoverd().register(SERVICE, own.clone());
+    let _registration = cluster.discoverd.register(SERVICE, own.clone());
     let mut was_leader = false;
     let mut backoff = RestartBackoff::default();
     let mut poll = tokio::time::interval(POLL_INTERVAL);
@@ -73,7 +74,7 @@ struct DiscoveryState {
 
 impl DiscoveryState {
     fn new(cluster: &Cluster) -> Self {
-        let watch = |service| cluster.discoverd().watch(service);
+        let watch = |service| cluster.discoverd.watch(service);
         Self { monitors: watch(SERVICE), controllers: watch(CONTROLLER), schedulers: watch(SCHEDULER) }
     }
 
@@ -103,7 +104,7 @@ impl DiscoveryState {
 }
 
 async fn repair_once(cluster: &Cluster, settings: Settings, backoff: &mut RestartBackoff) -> Result<()> {
-    let view = cluster.snapshot().await?;
+    let view = View::observe(cluster).await?;
     let conditions =
         Conditions { scheduler: view.scheduler, hosts_missing: view.hosts.len() < settings.hosts, immediate: false };
     for (component, start) in backoff.due(missing(&view), Instant::now(), conditions) {
@@ -114,7 +115,7 @@ async fn repair_once(cluster: &Cluster, settings: Settings, backoff: &mut Restar
         };
         let host = &start.host;
         let lost = &start.job.job.id;
-        match cluster.start(&start).await {
+        match start.execute(cluster).await {
             Ok(job_id) => info!(%component, host_id = %host, %lost, %job_id, "restarted a platform component"),
             Err(err) => {
                 warn!(%component, host_id = %host, %lost, err = with_causes(&err), "cannot restart a platform component")

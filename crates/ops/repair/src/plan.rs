@@ -7,7 +7,7 @@ use flynn_types::discoverd::Instance;
 use flynn_types::host::{ActiveJob, Job, metadata};
 use flynn_types::id::HostId;
 
-use crate::cluster::View;
+use crate::view::View;
 
 /// The app that controller and scheduler are processes of.
 const CONTROLLER_APP: &str = "controller";

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use flynn_archive::runner;
+use flynn_backup::runner;
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_http::ClientError;
 use flynn_types::controller::{App, Formation, JobState, Release, Resource, release_meta};

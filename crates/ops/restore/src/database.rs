@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Duration;
 
-use flynn_archive::postgres::{RESTORE, environment};
+use flynn_backup::postgres::{RESTORE, environment};
 use flynn_types::controller::Resource;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};

@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use flynn_archive::restore::{CONFIRMED, FINISHED, RestoreAction, RestoreRequest};
+use flynn_backup::restore::{CONFIRMED, FINISHED, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -63,7 +63,7 @@ pub struct Config {
     pub controller: String,
 }
 
-/// Restores the backup on stdin, as [`flynn_archive::restore`] describes. Returns `false` if some apps failed; stderr
+/// Restores the backup on stdin, as [`flynn_backup::restore`] describes. Returns `false` if some apps failed; stderr
 /// names them.
 ///
 /// # Errors

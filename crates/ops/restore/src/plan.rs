@@ -1,6 +1,6 @@
 //! Decides whether each app of a backup is created, replaced or skipped.
 
-use flynn_archive::restore::{Plan, PlannedApp, RestoreAction};
+use flynn_backup::restore::{Plan, PlannedApp, RestoreAction};
 use flynn_types::controller::App;
 
 use crate::UNFINISHED;

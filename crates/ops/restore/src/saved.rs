@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_archive::restore::RestoreRequest;
+use flynn_backup::restore::RestoreRequest;
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, Formation, Release, Resource};

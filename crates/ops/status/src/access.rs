@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use base64::Engine as _;
+use flynn_http::Authorization;
 use flynn_types::secret::Secret;
-use http::{HeaderMap, header};
+use http::HeaderMap;
 use ipnet::IpNet;
 
 /// Networks whose addresses need no key: private ones and those for documentation, as in the Go implementation.
@@ -54,16 +54,10 @@ fn client(peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
 
 /// The password of Basic authentication, or the parameter `key`.
 fn key_of(headers: &HeaderMap, query: Option<&str>) -> Option<String> {
-    password(headers).or_else(|| {
+    Authorization::basic_password(headers).or_else(|| {
         let mut pairs = url::form_urlencoded::parse(query.unwrap_or_default().as_bytes());
         pairs.find(|(name, _)| name == "key").map(|(_, value)| value.into_owned())
     })
-}
-
-fn password(headers: &HeaderMap) -> Option<String> {
-    let encoded = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?;
-    let decoded = base64::prelude::BASE64_STANDARD.decode(encoded.trim()).ok()?;
-    String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
 }
 
 fn constant_time_eq(one: &str, other: &str) -> bool {
@@ -72,6 +66,7 @@ fn constant_time_eq(one: &str, other: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
     use http::HeaderValue;
 
     use super::*;

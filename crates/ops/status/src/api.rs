@@ -8,9 +8,10 @@ use std::time::Duration;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
+use flynn_cluster_client::Cluster;
 use flynn_discoverd_client::Client;
 use flynn_http::ServerOptions;
-use flynn_lifecycle::{Cluster, LifecycleError, Report};
+use flynn_lifecycle::{Lifecycle, LifecycleError, Report};
 use flynn_types::error::with_causes;
 use flynn_types::secret::Secret;
 use flynn_types::status::Status;
@@ -47,7 +48,7 @@ impl Config {
             discoverd,
             key: key.map(Secret::new),
             version,
-            components: COMPONENTS,
+            components: &COMPONENTS,
             cache_ttl: Duration::from_secs(1),
         }
     }
@@ -151,7 +152,7 @@ impl Shared {
         {
             return Ok(report.clone());
         }
-        let report = Cluster::new(self.config.discoverd.clone(), None).report().await?;
+        let report = Lifecycle::new(Cluster::new(self.config.discoverd.clone(), None)).report().await?;
         *last = Some((Instant::now(), report.clone()));
         Ok(report)
     }

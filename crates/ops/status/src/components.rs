@@ -1,5 +1,9 @@
 //! The list of components to probe.
 
+use std::sync::LazyLock;
+
+use flynn_catalogue::Catalogue;
+
 /// A component and how to reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Component {
@@ -21,32 +25,19 @@ pub enum ProbeTarget {
     Leader,
 }
 
-const fn any(name: &'static str) -> Component {
-    Component { name, service: name, target: ProbeTarget::Any, port: None, optional: false }
-}
-
-const fn leader(name: &'static str) -> Component {
-    Component { target: ProbeTarget::Leader, ..any(name) }
-}
-
-const fn database(name: &'static str, port: u16) -> Component {
-    Component { port: Some(port), ..leader(name) }
-}
-
-/// The components of a standard cluster.
-pub const COMPONENTS: &[Component] = &[
-    any("blobstore"),
-    any("controller"),
-    leader("controller-scheduler"),
-    any("controller-worker"),
-    any("discoverd"),
-    any("flannel"),
-    any("gitreceive"),
-    // Optional until every cluster runs it.
-    Component { optional: true, ..any("tarreceive") },
-    Component { port: Some(80), ..leader("logaggregator") },
-    database("postgres", 5433),
-    Component { optional: true, ..database("mariadb", 3307) },
-    Component { optional: true, ..database("mongodb", 27018) },
-    Component { service: "router-api", ..any("router") },
-];
+/// The probes that the catalogue declares, sorted by name.
+pub static COMPONENTS: LazyLock<Vec<Component>> = LazyLock::new(|| {
+    let mut components = Vec::new();
+    for (service, probe) in Catalogue::own().probes() {
+        let target = if probe.leader { ProbeTarget::Leader } else { ProbeTarget::Any };
+        components.push(Component {
+            name: probe.name_for(service),
+            service,
+            target,
+            port: probe.port,
+            optional: probe.optional,
+        });
+    }
+    components.sort_by_key(|component| component.name);
+    components
+});

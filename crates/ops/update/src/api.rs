@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Response};
+use flynn_cluster_client::{Cluster, HostReleases};
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_release::{ReleaseError, Repository, Source, Version};
@@ -19,7 +20,7 @@ use http::{HeaderMap, StatusCode, header};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
 
-use crate::{Cluster, HostReleases, Store};
+use crate::Store;
 
 const CHUNK_SIZE: usize = 256 << 10;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
+use flynn_cluster_client::{Cluster, ClusterError, Leadership, UPDATE_SERVICE};
+use flynn_reconciler::{ArtifactIds, register_images};
 use flynn_release::{Stamp, Version};
 use flynn_types::error::with_causes;
 use futures_util::future::try_join_all;
@@ -11,15 +13,17 @@ use http::Method;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::apps::{self, ArtifactIds};
+use crate::apps;
 use crate::plan::{App, Step, View, plan};
-use crate::{Cluster, ClusterError, Leadership, SERVICE, State, Store, Update};
+use crate::{State, Store, Update};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Between the attempts of a step, and between looks at daemons that an operator restarts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A step that was started this often without an effect fails the update. A rollback has no limit.
 const MAX_ATTEMPTS: u32 = 3;
+/// For downloads between hosts, and for the replacement of a daemon.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a cluster whose hosts are all up may stay unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -38,8 +42,8 @@ struct Driver<M> {
 /// only in a program that belongs to no release.
 pub async fn drive(cluster: Cluster, store: Store, own_host: String, members: impl Fn() -> BTreeSet<String>) {
     let Some(own_version) = Stamp::own().map(|stamp| stamp.version) else { return };
-    let mut leadership = Leadership::new(cluster.discoverd(), own_host.clone());
-    let mut updates = cluster.discoverd().watch(SERVICE);
+    let mut leadership = Leadership::new(&cluster.discoverd, own_host.clone());
+    let mut updates = cluster.discoverd.watch(UPDATE_SERVICE);
     let mut driver = Driver { cluster, store, own_host, own_version, members, artifacts: None, waiting_since: None };
     loop {
         leadership.wait_until_leading().await;
@@ -66,7 +70,7 @@ pub async fn drive(cluster: Cluster, store: Store, own_host: String, members: im
 impl<M: Fn() -> BTreeSet<String>> Driver<M> {
     /// Returns the delay until the next step, or `None` if there is none until the state changes.
     async fn step(&mut self) -> Result<Option<Duration>, ClusterError> {
-        let document = self.cluster.document();
+        let document = State::document(&self.cluster);
         let (index, mut state) = document.read().await?.map_or_else(Default::default, |it| (it.index, it.value));
         let Some(before) = state.running().cloned() else {
             // Unused artifacts may be deleted before the next update.
@@ -126,7 +130,7 @@ impl<M: Fn() -> BTreeSet<String>> Driver<M> {
 
     /// Whether all daemons run this one's version, and the cluster is healthy.
     async fn has_finished_restarts(&self) -> Result<bool, ClusterError> {
-        let hosts = self.cluster.hosts().await?;
+        let hosts = self.cluster.releases().await?;
         let is_new = |id| {
             hosts.get(id).is_some_and(|host| host.as_ref().is_ok_and(|host| host.running == Some(self.own_version)))
         };
@@ -136,21 +140,31 @@ impl<M: Fn() -> BTreeSet<String>> Driver<M> {
     }
 
     async fn observe(&mut self, update: &Update) -> Result<View, ClusterError> {
-        let mut hosts = self.cluster.hosts().await?;
+        let mut hosts = self.cluster.releases().await?;
         for id in (self.members)() {
             hosts.entry(id).or_insert_with(|| Err("it is down".to_owned()));
         }
         let apps = self.observe_apps(update).await.map_err(|err| with_causes(&*err));
-        Ok(View { hosts, own_host: self.own_host.clone(), health: self.cluster.check_health().await, apps })
+        let pending: Vec<_> = apps.iter().flatten().flat_map(|app| &app.pending_probes).copied().collect();
+        let health = self.cluster.check_health_without(&pending).await;
+        Ok(View { hosts, own_host: self.own_host.clone(), health, apps })
     }
 
     async fn observe_apps(&mut self, update: &Update) -> Result<Vec<App>, Box<dyn Error + Send + Sync>> {
         let controller = self.cluster.controller().await?;
-        let is_target = update.version == self.own_version && update.failure.is_none();
-        if is_target && self.artifacts.is_none() {
-            self.artifacts = Some(apps::register(&controller, self.store.images(self.own_version)?).await?);
+        if update.failure.is_some() {
+            return Ok(apps::to_roll_back(&controller, update).await?);
         }
-        Ok(apps::observe(&controller, self.artifacts.as_ref().filter(|_| is_target)).await?)
+        if update.version != self.own_version {
+            return Err("only a daemon of the new version knows the new components".into());
+        }
+
+        let artifacts = match self.artifacts.take() {
+            Some(artifacts) => artifacts,
+            None => register_images(&controller, self.store.images(self.own_version)?).await?,
+        };
+        self.artifacts = Some(artifacts.clone());
+        Ok(apps::to_update(&controller, update, artifacts).await?)
     }
 
     async fn execute(&self, step: &Step, version: Version) -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -158,18 +172,24 @@ impl<M: Fn() -> BTreeSet<String>> Driver<M> {
         match step {
             Step::Download { hosts } => {
                 let version = version.to_string();
-                try_join_all(hosts.iter().map(|host| cluster.call(host, Method::PUT, &version))).await?;
+                try_join_all(hosts.iter().map(|host| call(cluster, host, Method::PUT, &version))).await?;
             }
-            Step::ReplaceDaemon { host, to, .. } => cluster.call(host, Method::POST, &format!("{to}/start")).await?,
-            Step::Install { host, version } => cluster.call(host, Method::POST, &format!("{version}/install")).await?,
-            Step::Deploy { app, to, .. } => {
-                let controller = cluster.controller().await?;
-                tokio::time::timeout(HEALTH_TIMEOUT, apps::deploy(&controller, app, to)).await??;
+            Step::ReplaceDaemon { host, to, .. } => call(cluster, host, Method::POST, &format!("{to}/start")).await?,
+            Step::Install { host, version } => call(cluster, host, Method::POST, &format!("{version}/install")).await?,
+            Step::Reconcile { checkpoint, change } => {
+                change.apply(&cluster.controller().await?, &checkpoint.name).await?
             }
             Step::WaitForHost(_) | Step::Wait(_) | Step::Finish => {}
         }
         Ok(())
     }
+}
+
+/// Sends a request to `/host/releases/PATH` of a host.
+async fn call(cluster: &Cluster, host: &str, method: Method, path: &str) -> Result<(), ClusterError> {
+    let api = cluster.host(host).await?.api.with_timeout(ACTION_TIMEOUT);
+    let response = api.send(method, &format!("/host/releases/{path}")).await;
+    response.map_err(|source| ClusterError::Host { host: host.to_owned(), source })
 }
 
 impl Update {

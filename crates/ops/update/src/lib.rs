@@ -5,25 +5,21 @@
 //! can continue after an interruption.
 //!
 //! **Invariant:** a daemon's program is installed only after it has served, so a reboot always finds one that works.
-//! **Invariant:** a host's version and an app's images are recorded before they change, so a rollback finds them.
-//! **Invariant:** system apps change only while all daemons run the new version, and the database changes last.
+//! **Invariant:** a host's version and a component's checkpoint are recorded before they change, so a rollback finds them.
+//! **Invariant:** system apps change only while all daemons run the new version, and new components come last.
 //! **Invariant:** each host verifies a release with its own root keys, wherever the files come from.
 
 #![forbid(unsafe_code)]
 
 pub mod api;
 mod apps;
-mod cluster;
 mod driver;
-mod leadership;
 mod plan;
 mod prune;
 mod state;
 mod store;
 
-pub use cluster::{Cluster, ClusterError};
 pub use driver::drive;
-pub use leadership::Leadership;
 pub use prune::prune_releases;
-pub use state::{SERVICE, State, Update};
-pub use store::{HostReleases, Progress, Store};
+pub use state::{State, Update};
+pub use store::{Progress, Store};

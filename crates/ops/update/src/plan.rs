@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use flynn_cluster_client::HostReleases;
+use flynn_reconciler::{Change, Checkpoint};
 use flynn_release::Version;
 
-use crate::state::{AppImages, Update};
-use crate::store::HostReleases;
+use crate::state::Update;
 
 /// An observation of the cluster. Errors are reasons to wait.
 #[derive(Clone, Debug)]
@@ -16,20 +17,21 @@ pub(crate) struct View {
     /// The host that plans.
     pub(crate) own_host: String,
     pub(crate) health: Result<(), String>,
-    /// The system apps, in the order of their update.
+    /// The components, in the order of the update or of its rollback.
     pub(crate) apps: Result<Vec<App>, String>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct App {
-    pub(crate) name: String,
-    pub(crate) current: AppImages,
-    /// Only a daemon of the new version knows them.
-    pub(crate) desired: Option<AppImages>,
+    /// The recorded checkpoint, or else the present state.
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) change: Option<Change>,
     pub(crate) is_deploying: bool,
+    /// The probes of process types that the update has yet to start. The new status service already misses them.
+    pub(crate) pending_probes: Vec<&'static str>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step {
     /// Has no time limit, because a rollback would need the host too.
     WaitForHost(String),
@@ -47,10 +49,9 @@ pub(crate) enum Step {
         host: String,
         version: Version,
     },
-    Deploy {
-        app: String,
-        from: AppImages,
-        to: AppImages,
+    Reconcile {
+        checkpoint: Checkpoint,
+        change: Box<Change>,
     },
     Finish,
 }
@@ -62,7 +63,7 @@ impl fmt::Display for Step {
             Self::Download { hosts } => write!(f, "downloading on {}", hosts.join(", ")),
             Self::ReplaceDaemon { host, to, .. } => write!(f, "starting the daemon {to} on {host}"),
             Self::Install { host, version } => write!(f, "installing {version} on {host}"),
-            Self::Deploy { app, .. } => write!(f, "deploying {app}"),
+            Self::Reconcile { checkpoint, change } => f.write_str(&change.describe(&checkpoint.name)),
             Self::Finish => f.write_str("finishing"),
         }
     }
@@ -95,23 +96,19 @@ fn advance(version: Version, hosts: &Hosts<'_>, view: &View) -> Step {
     if let Some(step) = hosts.iter().find_map(|(id, host)| move_host(id, host, version)) {
         return step;
     }
-    let apps = match &view.apps {
-        Ok(apps) => apps,
-        Err(reason) => return Step::Wait(reason.clone()),
-    };
-    let unknown = |app: &App| Some(Step::Wait(format!("the new images of {} are not known yet", app.name)));
-    let step = apps.iter().find_map(|app| app.desired.as_ref().map_or_else(|| unknown(app), |to| move_app(app, to)));
-    step.unwrap_or(Step::Finish)
+    next_app_step(view).unwrap_or(Step::Finish)
 }
 
 /// Does not wait for health, which the new version may have taken away.
 fn roll_back(update: &Update, hosts: &Hosts<'_>, view: &View) -> Step {
-    let app_step = match &view.apps {
-        Ok(apps) => apps.iter().rev().find_map(|app| move_app(app, update.previous_apps.get(&app.name)?)),
-        Err(reason) => (!update.previous_apps.is_empty()).then(|| Step::Wait(reason.clone())),
-    };
-    let host_step = || hosts.iter().find_map(|(id, host)| move_host(id, host, *update.previous_hosts.get(*id)?));
-    app_step.or_else(host_step).unwrap_or(Step::Finish)
+    if !update.checkpoints.is_empty()
+        && let Some(step) = next_app_step(view)
+    {
+        return step;
+    }
+
+    let step = hosts.iter().find_map(|(id, host)| move_host(id, host, *update.previous_hosts.get(*id)?));
+    step.unwrap_or(Step::Finish)
 }
 
 fn move_host(id: &str, host: &HostReleases, version: Version) -> Option<Step> {
@@ -123,11 +120,21 @@ fn move_host(id: &str, host: &HostReleases, version: Version) -> Option<Step> {
     (host.installed != Some(version)).then(|| Step::Install { host: id.to_owned(), version })
 }
 
-fn move_app(app: &App, to: &AppImages) -> Option<Step> {
-    if app.is_deploying {
-        return Some(Step::Wait(format!("{} is being deployed", app.name)));
+fn next_app_step(view: &View) -> Option<Step> {
+    let apps = match &view.apps {
+        Ok(apps) => apps,
+        Err(reason) => return Some(Step::Wait(reason.clone())),
+    };
+
+    for app in apps {
+        if app.is_deploying {
+            return Some(Step::Wait(format!("{} is being deployed", app.checkpoint.name)));
+        }
+        if let Some(change) = &app.change {
+            return Some(Step::Reconcile { checkpoint: app.checkpoint.clone(), change: Box::new(change.clone()) });
+        }
     }
-    (app.current != *to).then(|| Step::Deploy { app: app.name.clone(), from: app.current.clone(), to: to.clone() })
+    None
 }
 
 impl Update {
@@ -138,8 +145,8 @@ impl Update {
             Step::ReplaceDaemon { host, from: Some(from), .. } => {
                 self.previous_hosts.entry(host.clone()).or_insert(*from);
             }
-            Step::Deploy { app, from, .. } => {
-                self.previous_apps.entry(app.clone()).or_insert_with(|| from.clone());
+            Step::Reconcile { checkpoint, .. } if self.checkpoint(&checkpoint.name).is_none() => {
+                self.checkpoints.push(checkpoint.clone());
             }
             _ => {}
         }
@@ -148,6 +155,8 @@ impl Update {
 
 #[cfg(test)]
 mod tests {
+    use flynn_reconciler::Observed;
+    use flynn_types::controller::Release;
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -163,8 +172,19 @@ mod tests {
         "v20270201.0".parse().unwrap()
     }
 
-    fn images(version: Version) -> AppImages {
-        AppImages { artifacts: vec![version.to_string()], ..AppImages::default() }
+    fn deployment() -> Change {
+        Change::Deploy(Release::default())
+    }
+
+    /// Fails the update. The apps that it has deployed need a deployment again, and the others need none any more.
+    fn fail(update: &mut Update, view: &mut View) {
+        if update.failure.replace("a step failed".to_owned()).is_some() {
+            return;
+        }
+        for app in view.apps.as_mut().unwrap() {
+            app.change = app.change.is_none().then(deployment);
+            assert!(app.change.is_none() || update.checkpoint(&app.checkpoint.name).is_some());
+        }
     }
 
     fn old_cluster() -> View {
@@ -175,9 +195,9 @@ mod tests {
             ..HostReleases::default()
         };
         let app = |name: &str| App {
-            name: name.to_owned(),
-            current: images(old()),
-            desired: Some(images(new())),
+            checkpoint: Observed::default().checkpoint(name),
+            change: Some(deployment()),
+            pending_probes: Vec::new(),
             is_deploying: false,
         };
         View {
@@ -197,8 +217,8 @@ mod tests {
             Step::Download { hosts } => hosts.iter().for_each(|id| host(view, id).downloaded.extend([new()])),
             Step::ReplaceDaemon { host: id, to, .. } => host(view, id).running = Some(*to),
             Step::Install { host: id, version } => host(view, id).installed = Some(*version),
-            Step::Deploy { app, to, .. } => {
-                view.apps.as_mut().unwrap().iter_mut().find(|it| it.name == *app).unwrap().current = to.clone();
+            Step::Reconcile { checkpoint, .. } => {
+                view.apps.as_mut().unwrap().iter_mut().find(|app| app.checkpoint == *checkpoint).unwrap().change = None;
             }
             other => panic!("{other} changes nothing"),
         }
@@ -242,7 +262,7 @@ mod tests {
         run_until("installing v20270201.0 on b", &mut update, &mut view);
         view.health = Err("unhealthy: router".to_owned());
         assert_eq!(plan(&update, &view), Step::Wait("unhealthy: router".to_owned()));
-        update.failure = Some("it lasted".to_owned());
+        fail(&mut update, &mut view);
         assert_eq!(run_until("finishing", &mut update, &mut view), ["starting the daemon v20270101.0 on b"]);
     }
 
@@ -266,7 +286,7 @@ mod tests {
                 let step = plan(&update, &view);
                 match event {
                     _ if step == Step::Finish => break,
-                    0 => update.failure = Some("a step failed".to_owned()),
+                    0 => fail(&mut update, &mut view),
                     1 | 2 => {
                         let rebooted = host(&mut view, HOSTS[index]);
                         rebooted.running = rebooted.installed;
@@ -285,7 +305,7 @@ mod tests {
             for host in view.hosts.values().flatten() {
                 prop_assert_eq!((host.running, host.installed), (Some(version), Some(version)));
             }
-            prop_assert!(view.apps.unwrap().iter().all(|app| app.current == images(version)));
+            prop_assert!(view.apps.unwrap().iter().all(|app| app.change.is_none()));
         }
     }
 }

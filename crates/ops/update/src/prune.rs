@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
+use flynn_catalogue::Component;
+use flynn_cluster_client::{Cluster, HostReleases, UPDATE_SERVICE};
 use flynn_controller_client::{Client as Controller, ClientError};
 use flynn_release::Version;
 use flynn_types::error::with_causes;
-use flynn_types::platform::PlatformApp;
 use tracing::{debug, info};
 
-use crate::{Cluster, HostReleases, SERVICE, State, Store};
+use crate::{State, Store};
 
 /// Layers also fall out of use between updates, as the old releases of apps are deleted.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -18,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Prunes this host's store after each update, and once a day. Never returns.
 pub async fn prune_releases(cluster: Cluster, store: Store, own_host: String) {
-    let mut updates = cluster.discoverd().watch(SERVICE);
+    let mut updates = cluster.discoverd.watch(UPDATE_SERVICE);
     let mut delay = PRUNE_INTERVAL;
     loop {
         let _ = tokio::time::timeout(delay, updates.next()).await; // either is a reason to look
@@ -33,7 +34,7 @@ pub async fn prune_releases(cluster: Cluster, store: Store, own_host: String) {
 }
 
 async fn prune(cluster: &Cluster, store: &Store, own_host: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let state = cluster.document().read().await?.map(|revision| revision.value).unwrap_or_default();
+    let state = State::document(cluster).read().await?.map(|revision| revision.value).unwrap_or_default();
     let Some(obsolete) = obsolete_versions(&store.releases()?, &state, own_host) else { return Ok(()) };
     for version in obsolete {
         store.remove_release(version).await?;
@@ -67,7 +68,7 @@ async fn layers_in_use(controller: &Controller) -> Result<BTreeSet<String>, Clie
         artifacts.extend(formation.release.unwrap_or_default().artifact_ids);
     }
     for app in controller.apps().await? {
-        if PlatformApp::of(&app).is_none() {
+        if Component::of(&app).is_none() {
             artifacts.extend(controller.releases(&app.id).await?.into_iter().flat_map(|release| release.artifact_ids));
         }
         artifacts.extend(controller.app_release(&app.id).await?.unwrap_or_default().artifact_ids);

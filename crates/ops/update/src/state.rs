@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use flynn_cluster_client::{Cluster, UPDATE_SERVICE};
+use flynn_discoverd_client::Document;
+use flynn_reconciler::Checkpoint;
 use flynn_release::Version;
 use serde::{Deserialize, Serialize};
-
-/// The service whose metadata is the [`State`].
-pub const SERVICE: &str = "flynn-update";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,16 +32,14 @@ pub struct Update {
     pub last_error: Option<String>,
     /// The earlier versions of the hosts whose daemons have been replaced, by host id.
     pub(crate) previous_hosts: BTreeMap<String, Version>,
-    /// The earlier images of the apps that have been deployed, by app name.
-    pub(crate) previous_apps: BTreeMap<String, AppImages>,
-}
-
-/// The parts of an app's release that an update changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AppImages {
-    pub(crate) artifacts: Vec<String>,
-    /// The variables that name the artifacts of the build stacks.
-    pub(crate) stacks: BTreeMap<String, String>,
+    /// The components that the update has begun to change, in that order.
+    ///
+    /// Daemons without a catalogue drop this field. They lead only before the first component changes, and after the last
+    /// one is back.
+    #[serde(default)]
+    pub(crate) checkpoints: Vec<Checkpoint>,
+    /// Daemons without a catalogue cannot read the state if this field is missing.
+    pub(crate) previous_apps: BTreeMap<String, serde_json::Value>,
 }
 
 impl Update {
@@ -54,12 +52,21 @@ impl Update {
             attempt: Default::default(),
             last_error: None,
             previous_hosts: BTreeMap::new(),
+            checkpoints: Vec::new(),
             previous_apps: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn checkpoint(&self, component: &str) -> Option<&Checkpoint> {
+        self.checkpoints.iter().find(|checkpoint| checkpoint.name == component)
     }
 }
 
 impl State {
+    pub fn document(cluster: &Cluster) -> Document<Self> {
+        cluster.discoverd.document(UPDATE_SERVICE)
+    }
+
     pub fn running(&self) -> Option<&Update> {
         self.update.as_ref().filter(|update| !update.is_finished)
     }

@@ -5,18 +5,18 @@
 
 mod removal;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use chrono::{DateTime, Utc};
+use flynn_cluster_client::HostReleases;
 use flynn_durable::{AtomicFile, sync_parent};
 use flynn_release::manifest::{LINUX_CLIENT, layer_target, program_target};
 use flynn_release::{Manifest, ReleaseError, Repository, Source, Stamp, Target, Trust, Version};
 use flynn_types::image::Artifact;
-use serde::{Deserialize, Serialize};
 
 /// A host's programs: their names in a release and on the host. The daemon is installed last.
 const PROGRAMS: [(&str, &str); 3] =
@@ -34,20 +34,6 @@ pub struct Store {
     /// Has the pin, and the link to the installed release's images.
     pub config_dir: PathBuf,
     pub bin_dir: PathBuf,
-}
-
-/// The response of `GET /host/releases`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct HostReleases {
-    /// `None` for a daemon that was built without a release.
-    pub running: Option<Version>,
-    /// The version that starts after a reboot.
-    pub installed: Option<Version>,
-    pub downloaded: BTreeSet<Version>,
-    pub pinned: Option<Version>,
-    /// When the signatures of the last downloaded bundle or repository expire. No new server can install it after that.
-    pub signed_until: Option<DateTime<Utc>>,
 }
 
 /// The state of a download, in bytes of the whole release.

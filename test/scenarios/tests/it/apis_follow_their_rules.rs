@@ -3,8 +3,9 @@
 //! The endpoints and the expected answers come from the rules that the APIs declare.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use flynn_catalogue::Catalogue;
 use flynn_discoverd::Audience;
-use flynn_identity::{Allow, Caller, Component, Rule};
+use flynn_identity::{Allow, Caller, Grant, Right, Rule};
 use flynn_scenarios::{Node, Platform, subnets};
 use flynn_types::controller::{App, JobState, Release};
 use http::Method;
@@ -18,19 +19,21 @@ pub(crate) const ASK: &str = r#"ask() {
     echo "$1 $2:$3$4 $(timeout 20 nc $2 $3 -e sh -c 'printf "$REQUEST"; read -r a status b; echo $status >&2' 2>&1 | grep -x '[0-9]*')"
 }"#;
 
-/// App, process type, identity and service.
-const COMPONENTS: [(&str, &str, Component, &str); 10] = [
-    ("controller", "web", Component::Controller, "controller"),
-    ("controller", "scheduler", Component::Scheduler, "controller-scheduler"),
-    ("controller", "worker", Component::Worker, "controller-worker"),
-    ("logaggregator", "app", Component::LogAggregator, "logaggregator"),
-    ("postgres", "postgres", Component::DatabasePeer, "postgres"),
-    ("postgres", "web", Component::DatabaseProvider, "postgres-api"),
-    ("blobstore", "web", Component::BlobStore, "blobstore"),
-    ("gitreceive", "app", Component::GitReceiver, "gitreceive"),
-    ("tarreceive", "app", Component::ImageReceiver, "tarreceive"),
-    ("status", "web", Component::StatusPage, "status-web"),
-];
+/// Returns app, process type and service of the components that run in containers with a network of their own.
+fn components() -> Vec<(&'static str, &'static str, &'static str)> {
+    let mut all = Vec::new();
+    for component in Catalogue::own().active() {
+        for (kind, process) in component.declaration.processes.iter().filter(|(_, process)| !process.spec.host_network)
+        {
+            all.push((component.name.as_str(), kind.as_str(), process.spec.service.as_str()));
+        }
+    }
+    all
+}
+
+fn component(app: &str, process_type: &str) -> Caller {
+    Caller::Component(Catalogue::own().component(app).unwrap().grant(process_type))
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -116,7 +119,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
             let outcome = match caller {
                 Caller::AppJob(_) => Outcome::NoAnswer,
                 Caller::Stranger => admitted_if(audience == Audience::Strangers),
-                Caller::Component(component) if !component.controls_hosts() => admitted_if(audience == Audience::Apps),
+                Caller::Component(grant) if !grant.has(Right::ControlHosts) => admitted_if(audience == Audience::Apps),
                 _ => Outcome::Admitted,
             };
             probes.push(probe(&method, &ip, 1111, path, outcome));
@@ -133,7 +136,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
 fn of_own_host(caller: &Caller) -> Vec<Probe> {
     let rules = flynn_discoverd::rules().into_iter().filter(|_| !matches!(caller, Caller::Stranger | Caller::Host));
     let holds_key = match caller {
-        Caller::Component(component) => component.may_read_database_key(),
+        Caller::Component(grant) => grant.has(Right::ReadDatabaseKey),
         other => *other == Caller::SystemApp,
     };
     let admits = |audience| audience == Audience::Apps || (audience == Audience::DatabaseKeyHolders && holds_key);
@@ -164,7 +167,7 @@ fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String)
 }
 
 /// Runs a script in the network of a job that is up, with `DISCOVERD` as the job has it.
-fn run_as(platform: &Platform, app: &str, process_type: &str, script: &str) -> String {
+pub(crate) fn run_as(platform: &Platform, app: &str, process_type: &str, script: &str) -> String {
     let jobs = platform.jobs(&App { id: app.into(), ..App::default() }).unwrap();
     let job = jobs.iter().find(|job| job.kind == process_type && job.state == Some(JobState::Up)).unwrap();
     let host = platform.cluster.host_named(&job.host_id).unwrap();
@@ -175,7 +178,7 @@ fn run_as(platform: &Platform, app: &str, process_type: &str, script: &str) -> S
 
 /// The registrations are incomplete, so an admitted one gets 400.
 pub(crate) fn components_change_only_their_own_service_and_see_only_the_keys_they_need(platform: &Platform) {
-    let services = COMPONENTS.map(|(.., service)| service);
+    let services: Vec<_> = components().into_iter().map(|(.., service)| service).collect();
     let services = [&services[..], &["flynn-hosts", "flynn-membership", "flynn-network", "flynn-update", "shop-web"]];
     let services = services.concat();
     let register = |service| format!("ask PUT ${{ip%:*}} 1111 /services/{service}/instances/1\n");
@@ -183,7 +186,7 @@ pub(crate) fn components_change_only_their_own_service_and_see_only_the_keys_the
         "{ASK}\nip=${{DISCOVERD#http://}}\n{}wget -qO- $DISCOVERD/services/controller/instances",
         services.iter().map(register).collect::<String>()
     );
-    for (app, process_type, _, own) in COMPONENTS {
+    for (app, process_type, own) in components() {
         let output = run_as(platform, app, process_type, &script);
         let is_admitted = |service: &&str| output.contains(&format!("/services/{service}/instances/1 400"));
         let admitted: Vec<_> = services.iter().copied().filter(is_admitted).collect();
@@ -193,23 +196,28 @@ pub(crate) fn components_change_only_their_own_service_and_see_only_the_keys_the
     }
 }
 
+/// Calls every internal endpoint from a job of the app, and expects exactly this grant.
+pub(crate) fn assert_grant(platform: &Platform, app: &str, process_type: &str, grant: Grant) {
+    check(platform, &(Caller::Component(grant), false), |script| run_as(platform, app, process_type, script));
+}
+
 /// Needs an open network, and the apps `shop` and `bank`. All jobs run `release`.
 pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
     platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
     for (app, caller) in [
         ("shop", Caller::AppJob("shop".into())),
         ("bank", Caller::AppJob("bank".into())),
-        ("gitreceive", Caller::Component(Component::Other)),
+        ("gitreceive", component("gitreceive", "")),
         // A one-off job of the controller's app is neither its web process nor its worker.
-        ("controller", Caller::Component(Component::Maintenance)),
+        ("controller", component("controller", "")),
         ("tools", Caller::SystemApp),
     ] {
         check(platform, &(caller, false), |script| {
             platform.run_in_terminal(app, release, &["/bin/sh", "-c", script], 24, 80).unwrap().read_to_end().unwrap()
         });
     }
-    for (app, process_type, component, _) in COMPONENTS {
-        check(platform, &(Caller::Component(component), false), |script| run_as(platform, app, process_type, script));
+    for (app, process_type, _) in components() {
+        check(platform, &(component(app, process_type), false), |script| run_as(platform, app, process_type, script));
     }
     let cluster = &platform.cluster;
     check(platform, &(Caller::Host, false), |script| cluster.host(1).output(["busybox", "sh", "-c", script]).unwrap());

@@ -13,6 +13,7 @@ use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
 use serde_json::Value;
 
+use crate::components_come_and_go::{GREETER, the_greeter_runs_with_exactly_its_rights};
 use crate::servers_are_installed::{FIRST, SECOND};
 use crate::users_push_code::assert_contains;
 
@@ -23,7 +24,7 @@ const STEPS: usize = 15;
 /// Returns a cluster of the first release with an app, and the command that updates it to the second.
 fn cluster(release_second: fn(&Servers, &str) -> anyhow::Result<()>) -> (Servers, App, String) {
     let mut servers = Servers::boot(HOSTS.len()).unwrap();
-    servers.platform.client_delay = Duration::from_millis(40);
+    servers.platform.client_delay = Duration::from_millis(100);
     servers.release(FIRST).unwrap();
     release_second(&servers, SECOND).unwrap();
     for host in HOSTS {
@@ -38,7 +39,7 @@ fn cluster(release_second: fn(&Servers, &str) -> anyhow::Result<()>) -> (Servers
 #[test]
 #[expect(clippy::print_stderr, reason = "the times are a result")]
 fn an_operator_updates_three_hosts_while_users_work() {
-    let (servers, shop, update) = cluster(Servers::release);
+    let (servers, shop, update) = cluster(|servers, version| servers.release_with(version, GREETER));
     let platform = &servers.platform;
     // The other hosts must take the release from the first.
     std::fs::remove_dir_all(servers.dist().join("repository")).unwrap();
@@ -55,6 +56,8 @@ fn an_operator_updates_three_hosts_while_users_work() {
     assert!(load.failed.is_empty(), "{:?}", load.failed);
     assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
     assert_contains(&servers.run(1, &update).unwrap(), &["already runs"]);
+
+    the_greeter_runs_with_exactly_its_rights(platform);
 
     // A host that lacks a release's layer, as one that joined later does, takes it from another.
     servers.run(2, "rm /var/lib/flynn/releases/layers/*").unwrap();
@@ -118,7 +121,8 @@ fn wait_for_steps(servers: &Servers, steps: usize) {
     let waited = wait_until(CHANGE_TIMEOUT * 2, "the update goes on", || {
         let state = servers.update_state().map_err(|err| err.to_string())?;
         let count = |field: &str| state[field].as_object().map_or(0, serde_json::Map::len);
-        let has_come = count("previous_hosts") * 2 + count("previous_apps") > steps || state["is_finished"] == true;
+        let has_come = count("previous_hosts") * 2 + state["checkpoints"].as_array().map_or(0, Vec::len) > steps
+            || state["is_finished"] == true;
         if has_come { Ok(()) } else { Err(state.to_string()) }
     });
     waited.unwrap_or_else(|err| panic!("{err:#}\n{}", servers.platform.cluster.logs()));

@@ -30,7 +30,7 @@ fn no_command_removes_a_part_of_the_platform_and_the_advice_of_the_status_works(
     Report::wait_until_replicated(host).unwrap();
 
     parts_of_the_platform_stay(&shell);
-    fix_names_a_part_that_was_removed_by_force(&platform, &shell);
+    fix_restores_a_part_that_was_removed_by_force(&platform, &shell);
     only_one_of_two_drains_at_once_begins(&platform, &shell);
     a_host_returns_with_an_empty_disk(&platform);
     follow_advice(&shell, host, "there is no backup");
@@ -64,15 +64,17 @@ fn parts_of_the_platform_stay(shell: &Repository<'_>) {
     shell.run("flynn -a logaggregator scale app=1");
 }
 
-fn fix_names_a_part_that_was_removed_by_force(platform: &Platform, shell: &Repository<'_>) {
+fn fix_restores_a_part_that_was_removed_by_force(platform: &Platform, shell: &Repository<'_>) {
     let release = platform.call(Method::GET, "/apps/logaggregator/release", json!(null)).unwrap();
     let path = format!("/apps/logaggregator/formations/{}?force=true", release["id"].as_str().unwrap());
     platform.call(Method::PUT, &path, json!({"processes": {"app": 0}})).unwrap();
     Report::wait_for_warning(platform.cluster.host(0), "unhealthy (logaggregator)").unwrap();
 
-    let lines = "flynn-host fix --min-hosts 3 >../fix 2>&1 & until [ -s ../fix ]; do sleep 0.1; done
-        flynn -a logaggregator scale app=2 >/dev/null; wait $!; cat ../fix";
-    assert_eq!(shell.run(lines), "waiting for logaggregator.app\ncluster fix complete\n");
+    assert_contains(
+        &shell.run("flynn-host fix --min-hosts 3"),
+        &["scaling logaggregator to app=2", "cluster fix complete"],
+    );
+    assert!(!block_on(Node::of(platform.cluster.host(0)).discoverd().instances("logaggregator")).unwrap().is_empty());
 }
 
 fn only_one_of_two_drains_at_once_begins(platform: &Platform, shell: &Repository<'_>) {

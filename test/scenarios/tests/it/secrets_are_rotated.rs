@@ -68,9 +68,9 @@ fn the_database_gets_a_new_password(shop: &Repository<'_>, host: Host<'_>) {
 
 fn no_rotation_begins_during_an_update(shop: &Repository<'_>, host: Host<'_>) {
     let update = flynn_update::Update::to("v20270101.0".parse().unwrap());
-    write_document(host, flynn_update::SERVICE, &json!({"update": update}));
+    write_document(host, flynn_cluster_client::UPDATE_SERVICE, &json!({"update": update}));
     assert_contains(&shop.refused("flynn-host rotate-secret"), &["nothing was changed", "v20270101.0"]);
-    write_document(host, flynn_update::SERVICE, &json!({}));
+    write_document(host, flynn_cluster_client::UPDATE_SERVICE, &json!({}));
 }
 
 /// Sends the requests of two commands that are killed: the first after one host has switched, the second much sooner.

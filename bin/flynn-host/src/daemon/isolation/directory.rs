@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::str::FromStr;
 
+use flynn_identity::{Caller, Right};
 use flynn_network::AppRules;
 use flynn_types::host::{ActiveJob, Job, metadata};
 use flynn_types::network::NetworkPolicy;
@@ -24,8 +25,7 @@ pub(super) struct Directory {
 
 /// Whether the job starts builds and serves them.
 pub(super) fn is_receiver(job: &Job) -> bool {
-    let identity = job.identity();
-    identity.is_trusted && ["gitreceive", "taffy"].contains(&identity.app_name.as_str())
+    Caller::from(job.identity()).is_granted(Right::ServeBuilds)
 }
 
 fn by_app<'a>(jobs: impl Iterator<Item = &'a (Ipv4Addr, ActiveJob)>) -> BTreeMap<String, BTreeSet<Ipv4Addr>> {

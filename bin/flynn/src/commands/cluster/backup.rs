@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write};
 
 use chrono::Utc;
-use flynn_archive::backup::{self, DUMPS, Dump};
 use flynn_archive::{Archive, MemberChecksum, Recipients, Writer};
+use flynn_backup::cluster::{self as backup, DUMPS, Dump};
 use flynn_controller_client::{Client, ClientError};
 use flynn_types::controller::ExpandedFormation;
 
@@ -74,11 +74,11 @@ async fn record(controller: &Client) -> Result<(), ClientError> {
 /// Returns the system apps that a restore needs before the database is up.
 async fn apps(controller: &Client) -> Result<BTreeMap<&'static str, ExpandedFormation>, Failure> {
     let mut apps = BTreeMap::new();
-    for (at, name) in backup::SYSTEM_APPS.into_iter().enumerate() {
+    for (name, is_required) in backup::described_apps() {
         let to_error = |what: &str, reason: String| Failure::new(format!("error getting {name} app {what}: {reason}"));
         let app = controller.app(name).await.map_err(|err| to_error("details", err.to_string()))?;
         let Some(app) = app else {
-            if at < backup::REQUIRED {
+            if is_required {
                 return Err(to_error("details", "controller: resource not found".into()));
             }
             continue;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flynn_catalogue::Catalogue;
 use flynn_controller_client::Client;
 use flynn_types::controller::TlsCert;
 use flynn_types::router::{Route, RouteKind};
@@ -14,8 +15,6 @@ use crate::failure::Failure;
 use crate::usage::Arguments;
 use crate::{deploy, output, text_file};
 
-/// The apps whose routes have the cluster's certificate from its bootstrap on.
-const PLATFORM_APPS: [&str; 3] = ["gitreceive", "tarreceive", "controller"];
 /// How long the routers may take to serve the new certificate.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -75,7 +74,7 @@ async fn routes_to_change(controller: &Client, old: &str, domain: &str) -> Resul
     let mut routes = Vec::new();
     for app in apps {
         let has_old = |route: &Route| {
-            PLATFORM_APPS.contains(&app.name.as_str())
+            Catalogue::own().takes_cluster_key(&route.service) && app.is_system()
                 || route.key_pair().is_some_and(|(it, _)| it.trim() == old.trim())
         };
         let of_app = controller.app_routes(&app.id).await?.into_iter().filter(|it| can_change(it) && has_old(it));

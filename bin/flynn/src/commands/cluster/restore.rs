@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 
 use flynn_archive::Archive;
-use flynn_archive::backup::{self, DUMPS};
-use flynn_archive::restore::{CONFIRMED, FINISHED, Plan, RestoreAction, RestoreRequest};
+use flynn_backup::cluster::{self as backup, DUMPS};
+use flynn_backup::restore::{CONFIRMED, FINISHED, Plan, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, ExpandedFormation, NewJob, Release};
 use parking_lot::Mutex;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flynn_catalogue::{Catalogue, Component, Source};
 use flynn_controller_client::Client;
 
 use crate::context::{self, Context};
@@ -15,9 +16,6 @@ const KEYS: &str = "AUTH_KEY";
 const KEY_NAMES: &str = "AUTH_KEY_IDS";
 /// Set while the second key is the one that is being replaced, so that another run can continue.
 const IS_ROTATING: &str = "AUTH_KEY_ROTATING";
-/// The platform's apps that have the key as `CONTROLLER_KEY`. No others get the new one: anyone with the old key may
-/// have created them.
-const CLIENTS: [&str; 3] = ["router", "gitreceive", "taffy"];
 
 type Env = BTreeMap<String, String>;
 
@@ -36,8 +34,10 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         context.git.erase_credentials(&cluster.git_url);
     }
     let controller = context::controller(&cluster).await?;
-    for app in CLIENTS {
-        if controller.app(app).await?.is_some() {
+    // No other apps get the new key: anyone with the old key may have created them.
+    for Component { name: app, declaration, .. } in Catalogue::own().active() {
+        let needs_key = app != CONTROLLER && declaration.uses(Source::ControllerKey);
+        if needs_key && controller.app(app).await?.is_some_and(|app| Component::is_component(&app)) {
             output::print_line(&format!("giving it to {app}"))?;
             let replace = |env: &mut Env| env.values_mut().filter(|it| *it == old).for_each(|it| new.clone_into(it));
             deploy::change_env(&controller, app, replace).await?;

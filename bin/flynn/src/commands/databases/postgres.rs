@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use flynn_archive::postgres::{DUMP_SQL, RESTORE, environment};
+use flynn_backup::postgres::{DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
 use super::{Database, files, usage, with_arguments};

@@ -1,6 +1,6 @@
 //! Finds the slug runner image for apps built by `git push`.
 
-use flynn_archive::runner::{RECEIVER, STACK, choose};
+use flynn_backup::runner::{RECEIVER, STACK, choose};
 use flynn_controller_client::Client;
 use flynn_types::controller::Release;
 

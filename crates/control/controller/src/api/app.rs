@@ -1,14 +1,13 @@
 //! Apps.
 
-use std::collections::BTreeMap;
-
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
+use flynn_database::tasks::{Start, Task};
 use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, Strategy, app_meta, check_app_name,
 };
 use flynn_types::error::{ApiError, ErrorCode};
-use serde_json::Value;
+use flynn_types::id::AppId;
 use tracing::warn;
 
 use super::route;
@@ -179,14 +178,13 @@ async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Path(referenc
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &reference).await?;
     guard.check_deletion(change.sql(), &app).await?;
-    change.enqueue("app_deletion", &app).await?;
+    Task::AppDeletion(app).enqueue(change.sql(), Start::Now).await?;
     change.commit().await
 }
 
 async fn collect_garbage(State(api): State<ApiState>, Path(reference): Path<String>) -> Result<()> {
     let mut change = api.change().await?;
     let app = store::app::get(change.sql(), &reference).await?;
-    let args = BTreeMap::from([("app_id", Value::String(app.id)), ("deleted_releases", Value::Null)]);
-    change.enqueue("app_garbage_collection", &args).await?;
+    Task::garbage_collection(&AppId::new(app.id)).enqueue(change.sql(), Start::Now).await?;
     change.commit().await
 }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use chrono::Utc;
 use flynn_archive::Writer;
-use flynn_archive::backup::{self, DUMPS, Dump};
+use flynn_backup::cluster::{self as backup, DUMPS, Dump};
 use flynn_host_client::AttachReceiver;
 use flynn_types::controller::{BackupStatus, ClusterBackup, EventType, ExpandedFormation};
 use flynn_types::error::{ApiError, with_causes};
@@ -68,7 +68,7 @@ async fn record(api: &ApiState, backup: &ClusterBackup) -> Result<ClusterBackup>
 async fn apps(api: &ApiState) -> Result<BTreeMap<&'static str, ExpandedFormation>> {
     let mut sql = api.sql().await?;
     let mut apps = BTreeMap::new();
-    for (at, name) in backup::SYSTEM_APPS.into_iter().enumerate() {
+    for (name, is_required) in backup::described_apps() {
         let described = async {
             let app = store::app::get(&mut sql, name).await?;
             let app_id = app.uuid()?;
@@ -80,7 +80,7 @@ async fn apps(api: &ApiState) -> Result<BTreeMap<&'static str, ExpandedFormation
         };
         match described.await {
             Ok(app) => drop(apps.insert(name, app)),
-            Err(Error::NotFound) if at >= backup::REQUIRED => {}
+            Err(Error::NotFound) if !is_required => {}
             Err(Error::NotFound) => {
                 return Err(ApiError::internal(format!("a backup needs the app {name:?}, which does not exist")).into());
             }

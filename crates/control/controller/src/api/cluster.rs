@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_database::tasks::{Start, Task};
 use flynn_http::ClientError;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
 use flynn_types::host::{HostStats, metadata};
@@ -60,7 +61,7 @@ async fn migrate_domain(
     change.emit(NewEvent::new(EventType::DomainMigration, &stored.id, &data));
     // The queue is not encrypted. The worker reads the certificates from their table.
     let args = DomainMigration { old_tls_cert: None, tls_cert: None, ..stored.clone() };
-    change.enqueue("domain_migration", &args).await?;
+    Task::DomainMigration(Box::new(args)).enqueue(change.sql(), Start::Now).await?;
     change.commit().await?;
     Ok(Json(stored))
 }

@@ -2,11 +2,11 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_database::tasks::{DeploymentTask, Start, Task};
 use flynn_types::controller::{
     App, Deployment, DeploymentEvent, DeploymentStatus, EventType, Release, Strategy, app_meta,
 };
 use flynn_types::error::ApiError;
-use serde_json::json;
 
 use super::release::{make_current, of_app};
 use crate::api::endpoints::Endpoints;
@@ -60,7 +60,7 @@ async fn create(
     if nothing_runs {
         make_current(&mut change, &app, &release).await?;
     } else {
-        change.enqueue("deployment", &json!({ "ID": deployment.id })).await?;
+        Task::Deployment(task_of(&deployment)).enqueue(change.sql(), Start::Now).await?;
     }
     let event = DeploymentEvent {
         app_id: app.id.clone(),
@@ -92,9 +92,7 @@ async fn cancel(State(api): State<ApiState>, Path(id): Path<String>) -> Result<J
         return Err(ApiError::conflict(text).into());
     }
     store::deployment::cancel(change.sql(), id).await?;
-    if !change.wake_job("deployment", id).await? {
-        change.enqueue("deployment", &json!({ "ID": deployment.id })).await?;
-    }
+    task_of(&deployment).wake(change.sql()).await?;
     change.commit().await?;
     Ok(Json(deployment))
 }
@@ -126,6 +124,10 @@ async fn snapshot(change: &mut Change, app: &App, release: &Release) -> Result<(
         }
     }
     Ok((Some(old), deployment))
+}
+
+fn task_of(stored: &Deployment) -> DeploymentTask {
+    DeploymentTask { id: stored.id.parse().expect("the column has the type uuid") }
 }
 
 fn batch_size(app: &App) -> Result<Option<i32>> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use flynn_catalogue::Component;
 use flynn_types::controller::{App, Formation, Release, Resource, app_meta};
-use flynn_types::platform::PlatformApp;
 use flynn_types::router::Route;
 use sqlx::PgConnection;
 
@@ -29,14 +29,17 @@ impl<S: Sync> FromRequestParts<S> for PlatformGuard {
     }
 }
 
-fn refusal(part: &PlatformApp, rule: &str) -> Error {
-    invalid("", format!("{} is part of the cluster, and {rule}: otherwise {}", part.name, part.consequence_of_loss))
+fn refusal(part: &Component, rule: &str) -> Error {
+    let consequence = part.consequence_of_loss.as_deref().unwrap_or_default();
+    invalid("", format!("{} is part of the cluster, and {rule}: otherwise {consequence}", part.name))
 }
 
 impl PlatformGuard {
     /// Returns `None` for an app that needs no protection, such as one whose forced deletion the worker is carrying out.
-    async fn protected(self, sql: &mut PgConnection, app: &App) -> Result<Option<&'static PlatformApp>> {
-        let Some(part) = PlatformApp::of(app).filter(|_| !self.is_forced) else { return Ok(None) };
+    async fn protected(self, sql: &mut PgConnection, app: &App) -> Result<Option<&'static Component>> {
+        let Some(part) = Component::of(app).filter(|part| part.is_required() && !self.is_forced) else {
+            return Ok(None);
+        };
         Ok((!store::app::is_being_deleted(sql, app.uuid()?).await?).then_some(part))
     }
 
@@ -74,14 +77,14 @@ impl PlatformGuard {
         if current.env.contains_key("PGDATABASE") && !new.env.contains_key("PGDATABASE") {
             return Err(refusal(part, "needs its database"));
         }
-        for process in part.processes {
+        for (name, process) in &part.declaration.processes {
             let provides_service = |release: &Release| {
-                release.processes.get(process.name).is_some_and(|kind| kind.service == process.service)
+                release.processes.get(name).is_some_and(|kind| kind.service == process.spec.service)
             };
             if provides_service(&current) && !provides_service(new) {
                 return Err(refusal(
                     part,
-                    &format!("needs the process type {} with the service {}", process.name, process.service),
+                    &format!("needs the process type {name} with the service {}", process.spec.service),
                 ));
             }
         }
@@ -133,8 +136,7 @@ impl PlatformGuard {
         }
 
         let formations = store::formation::of_app(sql, app.uuid()?).await?;
-        for process in part.processes {
-            let name = process.name;
+        for (name, process) in &part.declaration.processes {
             let mut before = 0;
             let mut after = update.processes.get(name).copied().unwrap_or_default();
             for formation in &formations {

@@ -1,17 +1,15 @@
 //! Authentication and authorization.
 
 mod keys;
-mod protobuf;
 mod scope;
 mod token;
 
 pub use keys::Keys;
 pub use token::{TokenError, TokenKey};
 
-use axum::http::{HeaderMap, Method, header};
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use axum::http::{HeaderMap, Method};
 use chrono::{DateTime, Utc};
+use flynn_http::Authorization;
 use flynn_types::secret::Secret;
 
 use crate::config::Config;
@@ -65,19 +63,12 @@ pub(crate) fn identify(config: &Config, headers: &HeaderMap, now: DateTime<Utc>)
 }
 
 fn credentials(headers: &HeaderMap) -> Option<Credentials> {
-    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, rest) = value.split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(Credentials::Token(rest.trim().into()));
-    }
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let decoded = String::from_utf8(BASE64_STANDARD.decode(rest.trim()).ok()?).ok()?;
-    let (user, password) = decoded.split_once(':')?;
-    // Clients that support only Basic authentication send the token as this user's password.
-    let is_token = user == "Bearer";
-    Some(if is_token { Credentials::Token(password.into()) } else { Credentials::Key(password.into()) })
+    Some(match Authorization::of(headers)? {
+        Authorization::Bearer(token) => Credentials::Token(token.into()),
+        // Clients that support only Basic authentication send the token as this user's password.
+        Authorization::Basic { user, password } if user == "Bearer" => Credentials::Token(password.into()),
+        Authorization::Basic { password, .. } => Credentials::Key(password.into()),
+    })
 }
 
 #[cfg(test)]

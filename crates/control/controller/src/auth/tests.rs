@@ -1,5 +1,8 @@
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
+use axum::http::header;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use base64::prelude::BASE64_URL_SAFE;
 use chrono::{TimeDelta, TimeZone as _};
 

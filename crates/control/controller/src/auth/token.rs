@@ -6,9 +6,9 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::prelude::{BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD};
 use chrono::{DateTime, TimeDelta, Utc};
+use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::protobuf::{self, Malformed, Value};
 use super::scope::Grant;
 
 /// Prefix of a P-256 public key in PKIX form, up to its uncompressed point (RFC 5480).
@@ -73,11 +73,12 @@ impl TokenKey {
         let text = text.strip_prefix("Bearer ").unwrap_or(text);
         let text = text.split_once('.').map_or(text, |(_, rest)| rest);
         let decoded = BASE64_URL_SAFE.decode(text).map_err(|_| TokenError::Encoding)?;
-        let (data, signature) = signed(&decoded).map_err(|Malformed| TokenError::Signed)?;
+        let SignedData { data, signature } = SignedData::decode(&decoded[..]).map_err(|_| TokenError::Signed)?;
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point);
-        key.verify(data, signature).map_err(|_| TokenError::Signature)?;
-        let content = Claims::read(data).map_err(|Malformed| TokenError::Token)?;
-        let (issued, expires) = content.issued.zip(content.expires).ok_or(TokenError::Timestamp)?;
+        key.verify(&data, &signature).map_err(|_| TokenError::Signature)?;
+        let content = Claims::decode(&data[..]).map_err(|_| TokenError::Token)?;
+        let issued = content.issued.ok_or(TokenError::Timestamp)?.to_time()?;
+        let expires = content.expires.ok_or(TokenError::Timestamp)?.to_time()?;
         if expires - issued > self.max_validity || issued > now + CLOCK_SKEW {
             return Err(TokenError::Validity);
         }
@@ -85,79 +86,54 @@ impl TokenKey {
             return Err(TokenError::Expired);
         }
         let id = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&decoded));
-        Ok(Token { id, user: content.user, scopes: content.scopes, grants: content.grants })
+        let grants = content.grants.into_iter().map(|grant| (grant.app_id, grant.permissions)).collect();
+        Ok(Token { id, user: content.user, scopes: content.scopes, grants })
     }
 }
 
-/// `SignedData`: 1 data, 2 signature.
-fn signed(message: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let mut data = &[][..];
-    let mut signature = &[][..];
-    protobuf::fields(message, |number, value| {
-        match number {
-            1 => data = protobuf::bytes(value)?,
-            2 => signature = protobuf::bytes(value)?,
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok((data, signature))
+/// A token is this message of Protocol Buffers, in base64url.
+#[derive(Message)]
+struct SignedData {
+    #[prost(bytes, tag = "1")]
+    data: Vec<u8>,
+    #[prost(bytes, tag = "2")]
+    signature: Vec<u8>,
 }
 
 /// The fields of `AccessToken` that the controller uses.
-#[derive(Default)]
+#[derive(Message)]
 struct Claims {
+    #[prost(string, tag = "3")]
     user: String,
-    issued: Option<DateTime<Utc>>,
-    expires: Option<DateTime<Utc>>,
+    #[prost(message, optional, tag = "4")]
+    issued: Option<Timestamp>,
+    #[prost(message, optional, tag = "5")]
+    expires: Option<Timestamp>,
+    #[prost(string, repeated, tag = "6")]
     scopes: Vec<String>,
-    grants: Vec<Grant>,
+    #[prost(message, repeated, tag = "7")]
+    grants: Vec<AppGrant>,
 }
 
-impl Claims {
-    fn read(message: &[u8]) -> Result<Self, Malformed> {
-        let mut content = Self::default();
-        protobuf::fields(message, |number, value| {
-            match number {
-                3 => content.user = protobuf::text(value)?,
-                4 => content.issued = Some(timestamp(protobuf::bytes(value)?)?),
-                5 => content.expires = Some(timestamp(protobuf::bytes(value)?)?),
-                6 => content.scopes.push(protobuf::text(value)?),
-                7 => content.grants.push(grant(protobuf::bytes(value)?)?),
-                _ => {}
-            }
-            Ok(())
-        })?;
-        Ok(content)
+#[derive(Message)]
+struct AppGrant {
+    #[prost(string, tag = "1")]
+    app_id: String,
+    #[prost(string, repeated, tag = "2")]
+    permissions: Vec<String>,
+}
+
+/// `google.protobuf.Timestamp`
+#[derive(Message)]
+struct Timestamp {
+    #[prost(int64, tag = "1")]
+    seconds: i64,
+    #[prost(uint32, tag = "2")]
+    nanos: u32,
+}
+
+impl Timestamp {
+    fn to_time(&self) -> Result<DateTime<Utc>, TokenError> {
+        DateTime::from_timestamp(self.seconds, self.nanos).ok_or(TokenError::Token)
     }
-}
-
-/// `google.protobuf.Timestamp`: 1 seconds, 2 nanoseconds.
-fn timestamp(message: &[u8]) -> Result<DateTime<Utc>, Malformed> {
-    let mut seconds = 0;
-    let mut nanos = 0;
-    protobuf::fields(message, |number, value| {
-        match (number, value) {
-            (1, Value::Number(number)) => seconds = number.cast_signed(),
-            (2, Value::Number(number)) => nanos = u32::try_from(number).map_err(|_| Malformed)?,
-            _ => {}
-        }
-        Ok(())
-    })?;
-    DateTime::from_timestamp(seconds, nanos).ok_or(Malformed)
-}
-
-/// `AppGrant`: 1 app id, 2 permissions.
-fn grant(message: &[u8]) -> Result<Grant, Malformed> {
-    let mut app = String::new();
-    let mut permissions = Vec::new();
-    protobuf::fields(message, |number, value| {
-        match number {
-            1 => app = protobuf::text(value)?,
-            2 => permissions.push(protobuf::text(value)?),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    Ok((app, permissions))
 }

@@ -9,7 +9,7 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, PgPool, Postgres, Transaction};
 
 use crate::error::Result;
-use crate::store::{AppUuid, DeploymentUuid};
+use crate::store::AppUuid;
 
 /// Lets streams distinguish created objects from updated ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,28 +84,6 @@ impl Change {
 
     pub(crate) fn emit(&mut self, event: NewEvent) {
         self.events.push(event);
-    }
-
-    /// Enqueues a job for the worker, which is notified when the transaction commits.
-    pub(crate) async fn enqueue(&mut self, class: &str, args: &impl Serialize) -> Result<()> {
-        let insert = sqlx::query("INSERT INTO que_jobs (job_class, args) VALUES ($1, $2::text::json)");
-        let args = serde_json::to_string(args).expect("wire types have string keys only");
-        insert.bind(class).bind(args).execute(&mut *self.transaction).await?;
-        sqlx::query("SELECT pg_notify('que_jobs', $1)").bind(class).execute(&mut *self.transaction).await?;
-        Ok(())
-    }
-
-    /// Wakes the worker for a deployment's job, whether it is running or waiting for a retry. Returns `false` if the
-    /// queue has no such job.
-    pub(crate) async fn wake_job(&mut self, class: &str, id: DeploymentUuid) -> Result<bool> {
-        // Searches the text, because other writers may store JSON that PostgreSQL's operators reject.
-        let update = sqlx::query(
-            "UPDATE que_jobs SET run_at = least(run_at, now())
-             WHERE queue = '' AND job_class = $1 AND strpos(args::text, $2) > 0",
-        );
-        let update = update.bind(class).bind(id.to_string()).execute(&mut *self.transaction).await?;
-        sqlx::query("SELECT pg_notify('que_jobs', $1)").bind(class).execute(&mut *self.transaction).await?;
-        Ok(update.rows_affected() > 0)
     }
 
     pub(crate) async fn commit(mut self) -> Result<()> {

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flynn_catalogue::Catalogue;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::Release;
-use flynn_types::discoverd::is_platform_service;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
@@ -144,6 +144,7 @@ pub(crate) async fn service_owners(sql: &mut PgConnection) -> sqlx::Result<BTree
          JOIN apps a USING (app_id), jsonb_path_query(r.processes, '$.*.ports[*].service.name') service
          WHERE a.deleted_at IS NULL AND service #>> '{}' <> '' GROUP BY 1",
     );
-    let owners = owners.fetch_all(sql).await?.into_iter().filter(|(service, _)| !is_platform_service(service));
+    let owners =
+        owners.fetch_all(sql).await?.into_iter().filter(|(service, _)| !Catalogue::own().reserves_service(service));
     Ok(owners.map(|(service, apps)| (service, apps.into_iter().collect())).collect())
 }

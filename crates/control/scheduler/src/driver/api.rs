@@ -17,7 +17,7 @@ fn endpoints(version: &str) -> Endpoints<Handle> {
     Endpoints::default().route(Method::GET, "/.well-known/status", Allow::Anyone, async move || Json(status)).route(
         Method::GET,
         "/debug/state",
-        Allow::HOSTS,
+        Allow::Hosts,
         state,
     )
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flynn_discoverd_client::Client;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::{EventKind, Instance};
 use flynn_types::id::JobUuid;
 use tokio_util::sync::DropGuard;
@@ -11,7 +12,6 @@ use super::{Inbox, SERVICE};
 use crate::Event;
 use crate::event::HostRegistration;
 
-pub(super) const HOST_SERVICE: &str = "flynn-host";
 const HOST_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows the hosts of the cluster.

@@ -9,12 +9,12 @@ use flynn_discoverd_client::Client;
 use flynn_http::ClientError;
 use flynn_tasks::Backoff;
 use flynn_types::discoverd::EventKind;
+use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::router::StreamEvent;
 use flynn_types::secret::Secret;
 use futures_util::{Stream, StreamExt as _};
 use tracing::debug;
 
-use super::discovery::HOST_SERVICE;
 use super::{Config, Inbox, host_client};
 use crate::Event;
 

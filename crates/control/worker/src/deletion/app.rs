@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use flynn_catalogue::Component;
 use flynn_http::Client;
-use flynn_types::controller::{App, AppDeletion, AppDeletionEvent, EventType};
+use flynn_types::controller::{AppDeletion, AppDeletionEvent, EventType};
 use flynn_types::id::AppId;
 use flynn_types::router::RouteKind;
 use sqlx::PgPool;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 use super::{DeletionError, delete_file};
 use crate::Context;
 use crate::event_writer::{self, NewEvent};
-use crate::queue::{Job, JobOutcome, Lease};
+use crate::queue::{JobOutcome, Lease};
 
 /// How long to wait for the files of the app's releases to be deleted. Their deletion continues after the timeout.
 const FILE_DELETION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,19 +22,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_AGGREGATOR: &str = "logaggregator";
 const LOG_DELETION_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> JobOutcome {
-    let app = match serde_json::from_str::<App>(&job.args) {
-        Ok(app) => app.id,
-        Err(err) => return JobOutcome::Failed(DeletionError::from(err).to_string()),
-    };
+pub(crate) async fn run(context: &Context, app: String, lease: &Lease) -> JobOutcome {
     let mut deleted = AppDeletion { app_id: app.clone(), ..AppDeletion::default() };
     let done = async {
         let Ok(id) = app.parse::<uuid::Uuid>().map(AppId::from) else { return Ok(JobOutcome::Done) };
         // An earlier attempt deleted the app, or it never existed.
-        if context.controller.app(&app).await?.is_none() {
-            return Ok(JobOutcome::Done);
-        }
+        let Some(stored) = context.controller.app(&app).await? else { return Ok(JobOutcome::Done) };
+
         delete(context, lease, &id, &mut deleted).await?;
+        // A component has no files. If its deletion waited for a blob store that is gone too, a later attempt would destroy
+        // the component that `flynn-host fix` has restored meanwhile.
+        if !Component::is_component(&stored) {
+            delete_files(context, lease, &id).await?;
+        }
+        delete_logs(context, &id).await;
         mark_deleted(context, lease, &id, event(&deleted, String::new())).await?;
         Ok::<_, DeletionError>(JobOutcome::Recorded)
     };
@@ -81,14 +83,17 @@ async fn delete(context: &Context, lease: &Lease, id: &AppId, deleted: &mut AppD
             deleted.deleted_resources.get_or_insert_default().push(resource);
         }
     }
-    controller.delete_build_images(&app, "").await?;
+    Ok(())
+}
+
+async fn delete_files(context: &Context, lease: &Lease, id: &AppId) -> Result<(), DeletionError> {
+    let app = id.to_string();
+    context.controller.delete_build_images(&app, "").await?;
     for file in ["repos/ID.tar", "repos/ID", "ID-cache.tgz", "builds/ID"].map(|it| it.replace("ID", &app)) {
         lease.ensure_valid().await?;
         delete_file(context, &format!("{}/{file}", context.blobstore.base())).await?;
     }
-    wait_until_files_deleted(&context.pool, id).await?;
-    delete_logs(context, id).await;
-    Ok(())
+    wait_until_files_deleted(&context.pool, id).await
 }
 
 /// Asks the log aggregators to drop the app's buffered lines. An error does not fail the deletion, because an

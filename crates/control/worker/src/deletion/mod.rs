@@ -22,8 +22,6 @@ enum DeletionError {
     Database(#[from] sqlx::Error),
     #[error("delete {uri}: {reason}")]
     File { uri: String, reason: String },
-    #[error("invalid job arguments: {0}")]
-    Arguments(#[from] serde_json::Error),
     #[error(transparent)]
     Lease(#[from] LeaseError),
 }

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{DeletionError, finish_with_event};
 use crate::Context;
 use crate::event_writer::NewEvent;
-use crate::queue::{Job, JobOutcome, Lease};
+use crate::queue::{JobOutcome, Lease};
 
 /// A release that garbage collection may delete.
 #[derive(Clone, Debug)]
@@ -42,11 +42,7 @@ fn expired_releases(candidates: &[Candidate], limit: usize) -> Vec<ReleaseId> {
     expired
 }
 
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> JobOutcome {
-    let app = match serde_json::from_str::<AppGarbageCollection>(&job.args) {
-        Ok(arguments) => AppId::new(arguments.app_id),
-        Err(err) => return JobOutcome::Failed(DeletionError::from(err).to_string()),
-    };
+pub(crate) async fn run(context: &Context, app: AppId, lease: &Lease) -> JobOutcome {
     let event = |deleted: Vec<String>, error: String| {
         let collection = AppGarbageCollection { app_id: app.to_string(), deleted_releases: Some(deleted) };
         let data = AppGarbageCollectionEvent { app_garbage_collection: Some(collection), error };

@@ -1,31 +1,14 @@
 //! Deletes the files that only a deleted release or a finished build used.
 
+use flynn_database::tasks::ReleaseCleanup;
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
-use flynn_types::id::{AppId, ReleaseId};
-use serde::Deserialize;
 
 use super::{DeletionError, delete_file, finish_with_event};
 use crate::Context;
 use crate::event_writer::NewEvent;
-use crate::queue::{Job, JobOutcome, Lease};
+use crate::queue::{JobOutcome, Lease};
 
-/// The field names match the rows of existing clusters.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Arguments {
-    #[serde(rename = "AppID")]
-    app: AppId,
-    #[serde(rename = "ReleaseID")]
-    release: ReleaseId,
-    #[serde(rename = "FileURIs", default)]
-    files: Option<Vec<String>>,
-}
-
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> JobOutcome {
-    let arguments = match serde_json::from_str::<Arguments>(&job.args) {
-        Ok(arguments) => arguments,
-        Err(err) => return JobOutcome::Failed(DeletionError::from(err).to_string()),
-    };
+pub(crate) async fn run(context: &Context, arguments: ReleaseCleanup, lease: &Lease) -> JobOutcome {
     let event = |files: Vec<String>, error: String| {
         let deletion = ReleaseDeletion {
             app_id: arguments.app.to_string(),

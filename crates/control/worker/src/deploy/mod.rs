@@ -21,7 +21,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -35,19 +34,14 @@ use state_machine_driver::{Driver, Interrupted};
 /// A deployment is rolled back after this many failed attempts, because it blocks its app until it finishes.
 const MAX_ATTEMPTS: i32 = 5;
 
-/// The field name matches the rows of existing clusters.
-#[derive(Deserialize)]
-struct Arguments {
-    #[serde(rename = "ID")]
-    id: Uuid,
-}
-
 /// Runs a deployment until it finishes or another worker has to take over.
-pub(crate) async fn run(context: &Context, job: &Job, lease: Arc<Lease>, stop: CancellationToken) -> JobOutcome {
-    let Arguments { id } = match serde_json::from_str(&job.args) {
-        Ok(arguments) => arguments,
-        Err(err) => return JobOutcome::Failed(format!("invalid job arguments: {err}")),
-    };
+pub(crate) async fn run(
+    context: &Context,
+    job: &Job,
+    id: Uuid,
+    lease: Arc<Lease>,
+    stop: CancellationToken,
+) -> JobOutcome {
     let deployment = match queries::load_unfinished(&context.pool, id.into()).await {
         Ok(Some(deployment)) => deployment,
         Ok(None) => return JobOutcome::Done, // it has finished, or its app was deleted

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
+use flynn_database::tasks::{Start, Task};
 use flynn_types::controller::{DeploymentEvent, DeploymentStatus, EventType, ProcessType, Processes, Strategy, Tags};
 use flynn_types::id::{AppId, DeploymentId, JobId, ReleaseId};
 use serde_json::value::RawValue;
@@ -323,8 +324,7 @@ pub(super) async fn finish(
             Outcome::Failed(reason) => (DeploymentStatus::Failed, sanitize_text(reason)),
         };
         if *outcome == Outcome::Complete {
-            let args = serde_json::json!({ "app_id": deployment.app, "deleted_releases": null });
-            crate::queue::enqueue(&mut transaction, "app_garbage_collection", &args).await?;
+            Task::garbage_collection(&deployment.app).enqueue(&mut transaction, Start::Now).await?;
         }
         let event = deployment.event(status, DeploymentEvent { error, ..DeploymentEvent::default() });
         event_writer::insert(&mut transaction, event).await?;

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::Context;
 use crate::event_writer::{self, NewEvent};
-use crate::queue::{Job, JobOutcome, Lease, LeaseError};
+use crate::queue::{JobOutcome, Lease, LeaseError};
 
 #[derive(Debug, thiserror::Error)]
 enum MigrationError {
@@ -35,11 +35,7 @@ enum MigrationError {
 }
 
 /// Runs a migration until it finishes or another worker has to take over.
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease, stop: &CancellationToken) -> JobOutcome {
-    let id = match serde_json::from_str::<DomainMigration>(&job.args) {
-        Ok(migration) => migration.id,
-        Err(err) => return JobOutcome::Failed(format!("invalid job arguments: {err}")),
-    };
+pub(crate) async fn run(context: &Context, id: &str, lease: &Lease, stop: &CancellationToken) -> JobOutcome {
     let Ok(id) = id.parse::<Uuid>() else { return JobOutcome::Done };
     let migration = match load_unfinished(&context.pool, id).await {
         Ok(Some(migration)) => migration,

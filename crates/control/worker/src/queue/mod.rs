@@ -11,9 +11,6 @@ mod dispatcher;
 mod lease;
 mod pg_notify_listener;
 
-use serde_json::Value;
-use sqlx::PgConnection;
-
 pub(crate) use dispatcher::{Dispatcher, JobOutcome};
 pub(crate) use lease::{Lease, LeaseError, QUERY_TIMEOUT};
 pub(crate) use pg_notify_listener::{Notification, NotifyListener, Subscription};
@@ -21,13 +18,6 @@ pub(crate) use pg_notify_listener::{Notification, NotifyListener, Subscription};
 /// The queue of abandoned jobs.
 pub(crate) const FAILED_QUEUE: &str = "failed";
 const MAX_ERROR_CHARS: usize = 16_384;
-
-/// Enqueues a job. Workers are notified when the transaction commits.
-pub(crate) async fn enqueue(sql: &mut PgConnection, class: &str, args: &Value) -> Result<(), sqlx::Error> {
-    let insert = sqlx::query("INSERT INTO que_jobs (job_class, args) VALUES ($1, $2::text::json)");
-    insert.bind(class).bind(args.to_string()).execute(&mut *sql).await?;
-    sqlx::query("SELECT pg_notify('que_jobs', $1)").bind(class).execute(sql).await.map(drop)
-}
 
 /// Truncates a text and removes NUL, which PostgreSQL rejects.
 pub(crate) fn sanitize_text(text: &str) -> String {

@@ -1,5 +1,6 @@
 //! The queue.
 
+use flynn_database::tasks::{DeploymentTask, Start, Task};
 use flynn_types::controller::{Deployment, DeploymentStatus};
 use serde_json::Value;
 
@@ -98,4 +99,23 @@ async fn the_status_is_that_of_the_database() {
     let status: Value = flynn_http::Client::new(&worker.url).get_json("/.well-known/status").await.expect("healthy");
     assert_eq!((&status["data"]["status"], &status["data"]["version"]), (&"healthy".into(), &"test".into()));
     worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_waits_for_its_start_time() {
+    let cluster = Cluster::start().await;
+    let mut sql = cluster.database.connect().await;
+    let now = chrono::Utc::now();
+    let tomorrow = Task::AppDeletion(flynn_types::controller::App::default());
+    let soon = Task::Deployment(DeploymentTask { id: uuid::Uuid::new_v4() });
+    tomorrow.enqueue(&mut sql, Start::At(now + chrono::TimeDelta::days(1))).await.unwrap();
+    soon.enqueue(&mut sql, Start::At(now + chrono::TimeDelta::seconds(1))).await.unwrap();
+
+    let _worker = cluster.worker().await;
+    wait_until("the earlier task is done", async || {
+        cluster.queue().await.iter().all(|(class, ..)| class != soon.class()).then_some(())
+    })
+    .await;
+
+    assert_eq!(cluster.queue().await, [(tomorrow.class().to_owned(), 0, None)]);
 }

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::Method;
 use flynn_http::Failure;
-use flynn_identity::{Allow, Component, Endpoints};
+use flynn_identity::{Allow, Endpoints, Right};
 use flynn_sirenia_client::{Client as PeerClient, PeerError};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::{ApiError, with_causes};
@@ -20,10 +20,10 @@ use crate::sql::SqlError;
 pub(super) fn endpoints() -> Endpoints<Arc<Database>> {
     Endpoints::default()
         .route(Method::GET, "/ping", Allow::Anyone, ping)
-        .route(Method::POST, "/databases", Allow::HostsAnd(&[Component::Controller]), provision)
-        .route(Method::DELETE, "/databases", Allow::HostsAnd(&[Component::Controller]), deprovision)
-        .route(Method::GET, "/databases/usage", Allow::HostsAnd(&[Component::Controller]), usage)
-        .route(Method::PUT, "/databases/limits", Allow::HostsAnd(&[Component::Controller]), set_limits)
+        .route(Method::POST, "/databases", Allow::HostsAnd(Right::ManageDatabases), provision)
+        .route(Method::DELETE, "/databases", Allow::HostsAnd(Right::ManageDatabases), deprovision)
+        .route(Method::GET, "/databases/usage", Allow::HostsAnd(Right::ManageDatabases), usage)
+        .route(Method::PUT, "/databases/limits", Allow::HostsAnd(Right::ManageDatabases), set_limits)
 }
 
 /// A resource for the controller.

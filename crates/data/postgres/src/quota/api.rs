@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Method;
 use flynn_http::Failure;
-use flynn_identity::{Allow, Component, Endpoints};
+use flynn_identity::{Allow, Endpoints, Right};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::discoverd::Instance;
 use flynn_types::error::{ApiError, with_causes};
@@ -19,10 +19,10 @@ use super::plan::Disk;
 const DISK_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) fn endpoints() -> Endpoints<Arc<Enforcer>> {
-    const PROVIDER: Allow = Allow::HostsAnd(&[Component::DatabaseProvider]);
+    const PROVIDER: Allow = Allow::HostsAnd(Right::SetDatabaseLimits);
     Endpoints::default()
         .route(Method::GET, "/disk", Allow::Anyone, disk)
-        .route(Method::GET, "/usage", Allow::HostsAnd(&[Component::StatusPage]), list_usage)
+        .route(Method::GET, "/usage", Allow::HostsAnd(Right::ReadDatabaseUsage), list_usage)
         .route(Method::GET, "/usage/{role}", PROVIDER, usage)
         .route(Method::PUT, "/limits/{role}", PROVIDER, set_limits)
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use flynn_catalogue::Catalogue;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
@@ -14,8 +15,6 @@ use crate::http::connection_context::Origin;
 use crate::http::error_page::Reason;
 use crate::settings::Settings;
 
-/// The services that take the cluster's key.
-const SERVICES: [&str; 3] = ["controller", "gitreceive", "tarreceive"];
 const WINDOW_INTERVAL: Duration = Duration::from_secs(60);
 /// Further clients are not counted until the window ends.
 const MAX_CLIENTS: usize = 100_000;
@@ -40,7 +39,7 @@ impl PlatformApiGuard {
         headers: &HeaderMap,
     ) -> Option<Reason> {
         let address = origin.peer.ip().to_canonical();
-        if !SERVICES.contains(&service) || settings.is_trusted(address) == Some(true) {
+        if !Catalogue::own().takes_cluster_key(service) || settings.is_trusted(address) == Some(true) {
             return None;
         }
         let mut window = self.0.lock();

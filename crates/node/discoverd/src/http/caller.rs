@@ -6,8 +6,9 @@
 
 use std::net::IpAddr;
 
-use flynn_identity::{Caller as Identity, Component};
-use flynn_types::discoverd::{Instance, is_platform_service};
+use flynn_catalogue::Catalogue;
+use flynn_identity::{Caller as Identity, Grant, Right};
+use flynn_types::discoverd::Instance;
 use flynn_types::error::{ApiError, ErrorCode};
 
 use super::route::{Audience, Route};
@@ -21,7 +22,7 @@ pub(super) enum Caller {
     /// A trusted container, or an operator at another address of this host.
     Platform,
     /// A component that does not control hosts, with its address.
-    Component(Component, IpAddr),
+    Component(Grant, IpAddr),
     /// Any other container, with its address.
     App(IpAddr),
     /// An address that has not proved that it belongs to the cluster.
@@ -35,8 +36,8 @@ impl Caller {
         let is_for_nodes = local == advertised || local.is_loopback();
         match trust.identify(peer) {
             // Other hosts cannot tell components apart, so all hosts treat them alike at this address.
-            Identity::Component(component) if !component.controls_hosts() => {
-                Self::Component(if is_for_nodes { Component::Other } else { component }, peer)
+            Identity::Component(grant) if !grant.has(Right::ControlHosts) => {
+                Self::Component(if is_for_nodes { Grant::NONE } else { grant }, peer)
             }
             _ if is_for_nodes => Self::Node,
             Identity::AppJob(_) | Identity::Stranger if peer != local => Self::App(peer),
@@ -47,7 +48,7 @@ impl Caller {
     /// Whether this caller may use the route.
     pub(super) fn can_access(self, route: &Route) -> bool {
         match (self, route.audience()) {
-            (Self::Component(component, _), Audience::DatabaseKeyHolders) => component.may_read_database_key(),
+            (Self::Component(grant, _), Audience::DatabaseKeyHolders) => grant.has(Right::ReadDatabaseKey),
             (Self::Node, _)
             | (Self::Platform, Audience::DatabaseKeyHolders | Audience::Apps)
             | (Self::App(_) | Self::Component(..), Audience::Apps)
@@ -58,10 +59,10 @@ impl Caller {
 
     /// Whether this caller sees the service without the secrets in instance metadata.
     pub(super) fn is_restricted(self, service: &str) -> bool {
-        is_platform_service(service)
+        Catalogue::own().reserves_service(service)
             && match self {
                 Self::Node | Self::Platform => false,
-                Self::Component(component, _) => !component.may_read_controller_key(),
+                Self::Component(grant, _) => !grant.has(Right::ReadControllerKey),
                 Self::App(_) | Self::Stranger => true,
             }
     }
@@ -69,7 +70,7 @@ impl Caller {
     /// Returns the caller's address if the rules for apps hold for its changes to this service.
     pub(super) fn untrusted_address(self, service: &str) -> Option<IpAddr> {
         match self {
-            Self::Component(component, _) if component.service() == Some(service) => None,
+            Self::Component(grant, _) if grant.service == Some(service) => None,
             Self::Component(_, ip) | Self::App(ip) => Some(ip),
             Self::Node | Self::Platform | Self::Stranger => None,
         }
@@ -79,7 +80,9 @@ impl Caller {
     /// requests and keys.
     pub(super) fn check(self, route: &Route) -> Result<(), ApiError> {
         match route.changed_service() {
-            Some(service) if is_platform_service(service) && self.untrusted_address(service).is_some() => {
+            Some(service)
+                if Catalogue::own().reserves_service(service) && self.untrusted_address(service).is_some() =>
+            {
                 Err(refused(format!("discoverd: service {service:?} is the platform's own, apps can only read it")))
             }
             _ => Ok(()),
@@ -114,11 +117,15 @@ mod tests {
     const WORKER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 4));
     const SHOP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 3));
 
+    fn grant(process_type: &str) -> Grant {
+        Catalogue::own().component("controller").unwrap().grant(process_type)
+    }
+
     #[test]
     fn callers_at_the_bridge_address_are_containers() {
         let trust = Trust::new(|ip| match ip {
-            SCHEDULER => Identity::Component(Component::Scheduler),
-            WORKER => Identity::Component(Component::Worker),
+            SCHEDULER => Identity::Component(grant("scheduler")),
+            WORKER => Identity::Component(grant("worker")),
             _ => Identity::Stranger,
         });
         for (peer, local, expected) in [
@@ -127,8 +134,8 @@ mod tests {
             (BRIDGE, BRIDGE, Caller::Platform),
             (SCHEDULER, BRIDGE, Caller::Platform),
             (SHOP, BRIDGE, Caller::App(SHOP)),
-            (WORKER, BRIDGE, Caller::Component(Component::Worker, WORKER)),
-            (WORKER, HOST, Caller::Component(Component::Other, WORKER)),
+            (WORKER, BRIDGE, Caller::Component(grant("worker"), WORKER)),
+            (WORKER, HOST, Caller::Component(Grant::NONE, WORKER)),
         ] {
             assert_eq!(Caller::new(peer, local, HOST, &trust), expected, "{peer} at {local}");
         }

@@ -9,7 +9,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use base64::Engine as _;
+use flynn_http::Authorization;
 use flynn_http::Failure;
 use flynn_types::error::{ApiError, ErrorCode};
 use parking_lot::Mutex;
@@ -72,9 +72,7 @@ fn request_key(headers: &HeaderMap) -> Option<String> {
     if let Some(key) = headers.get("auth-key") {
         return key.to_str().ok().map(str::to_owned);
     }
-    let basic = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Basic ")?;
-    let decoded = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(basic.trim()).ok()?).ok()?;
-    decoded.split_once(':').map(|(_, password)| password.to_owned())
+    Authorization::basic_password(headers)
 }
 
 /// Compares in a time that depends on the lengths only.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use flynn_container::{ContainerSpec, Limits};
-use flynn_identity::Caller;
+use flynn_identity::{Caller, Right};
 use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
 use flynn_types::error::with_causes;
@@ -39,7 +39,7 @@ impl Runner {
         let is_build = job.job.is_build();
         let access = match Caller::from(job.job.identity()) {
             _ if is_build => Access::Nothing,
-            Caller::Component(component) if !component.controls_hosts() => Access::Component,
+            Caller::Component(grant) if !grant.has(Right::ControlHosts) => Access::Component,
             Caller::Component(_) | Caller::SystemApp | Caller::Host => Access::Platform,
             Caller::AppJob(_) | Caller::Stranger => Access::Discovery,
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_identity::{Caller, Component};
+use flynn_identity::{Caller, Right};
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
 use flynn_types::resource::ResourceType;
@@ -138,7 +138,7 @@ pub(crate) fn scratch_bytes(job: &Job) -> u64 {
 pub(crate) fn memory_bytes(job: &Job) -> i64 {
     let default = ResourceType::Memory.default_limit().unwrap_or(1 << 30);
     let limit = job.resources.limit(ResourceType::Memory).filter(|limit| *limit > 0).unwrap_or(default);
-    if limit != default || Caller::from(job.identity()) != Caller::Component(Component::DatabasePeer) {
+    if limit != default || !Caller::from(job.identity()).is_granted(Right::UseHostMemory) {
         return limit;
     }
 

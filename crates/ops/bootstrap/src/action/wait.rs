@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flynn_sirenia_client::Client as Peer;
+use flynn_types::discoverd::HOST_SERVICE;
 use serde::Deserialize;
 
 use super::outcome::Outcome;
@@ -98,7 +99,7 @@ impl WaitHosts {
     pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
         let expected = context.options.min_hosts;
         cluster::poll(context.options.timeout, || async {
-            let registered = context.cluster.discoverd.instances("flynn-host").await;
+            let registered = context.cluster.discoverd.instances(HOST_SERVICE).await;
             let registered = registered.with_context(|| "ask discovery for the hosts".into())?.len();
             if registered < expected {
                 return Err(failure(format!("{registered} of {expected} hosts are registered")));

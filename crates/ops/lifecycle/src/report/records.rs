@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use flynn_catalogue::Component;
 use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{App, JobState};
-use flynn_types::platform::PlatformApp;
 
 use super::CertificateRow;
 
@@ -63,7 +63,7 @@ impl Records {
         for route in controller.routes().await.ok()?.into_iter().flatten() {
             let app = route.parent_ref.rsplit('/').next().and_then(|id| apps.get(id));
             let Some(app) = app.filter(|_| route.managed_certificate_domain.is_empty()) else { continue };
-            let source = match PlatformApp::of(app) {
+            let source = match Component::of(app) {
                 Some(_) => CertificateSource::Cluster,
                 None => CertificateSource::Route { app: app.name.clone(), id: route.id },
             };

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use axum::extract::{Path, Query, State};
+use flynn_database::tasks::{Start, Task};
 use flynn_types::image::Artifact;
 use serde::Deserialize;
-use serde_json::json;
 
 use crate::database::Change;
 use crate::error::Result;
@@ -54,7 +54,7 @@ pub(super) async fn delete_build_artifacts(
     let files = unused_files(&mut change, &deleted).await?;
     if !files.is_empty() {
         // With an empty release id, the worker emits no deletion event.
-        change.enqueue("release_cleanup", &json!({ "AppID": app.id, "ReleaseID": "", "FileURIs": files })).await?;
+        Task::release_cleanup(&app.id, "", files.into_iter().collect()).enqueue(change.sql(), Start::Now).await?;
     }
     change.commit().await
 }

@@ -1,8 +1,8 @@
 //! Deletes a release and the files that only it used.
 
 use axum::extract::{Path, State};
+use flynn_database::tasks::{Start, Task};
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
-use serde_json::json;
 
 use crate::api::artifact::unused_files;
 use crate::api::formation::scale_to_zero;
@@ -35,8 +35,9 @@ pub(super) async fn delete(State(api): State<ApiState>, Path((app, release)): Pa
     if files.is_empty() {
         emit_deletion(&mut change, app.uuid()?, release_id, None);
     } else {
-        let args = json!({ "AppID": app.id, "ReleaseID": release.id, "FileURIs": files });
-        change.enqueue("release_cleanup", &args).await?;
+        Task::release_cleanup(&app.id, &release.id, files.into_iter().collect())
+            .enqueue(change.sql(), Start::Now)
+            .await?;
     }
     change.commit().await
 }

@@ -1,7 +1,8 @@
 //! Rules of routes. The caller holds the lock of all routes.
 
+use flynn_catalogue::Catalogue;
 use flynn_types::controller::App;
-use flynn_types::discoverd::{is_platform_service, validate_service_name};
+use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::{ApiError, ErrorCode};
 use flynn_types::router::{Route, RouteKind};
 use serde_json::json;
@@ -76,7 +77,7 @@ pub(super) fn normalize(route: &mut Route) -> Result<()> {
 
 /// Only system apps may route to platform services: hosts and databases trust any client that reaches them.
 pub(super) fn check_service(route: &Route, app: &App) -> Result<()> {
-    if is_platform_service(&route.service) && !app.is_system() {
+    if Catalogue::own().reserves_service(&route.service) && !app.is_system() {
         return Err(invalid("service", format!("{} is the platform's own, and {} is not", route.service, app.name)));
     }
     Ok(())

@@ -9,18 +9,24 @@ use std::io::Read;
 
 use chrono::{DateTime, Utc};
 use flate2::read::MultiGzDecoder;
+use flynn_archive::ArchiveError;
+use flynn_catalogue::Catalogue;
 use flynn_types::controller::{App, ExpandedFormation, NewJob, Processes, Release};
 use flynn_types::image::Artifact;
-
-use crate::ArchiveError;
 
 /// The member with the apps, by name. It is the first one.
 pub const APPS: &str = "flynn.json";
 
-/// Apps that are described if the cluster has them.
-pub const SYSTEM_APPS: [&str; 6] = ["postgres", "controller", "discoverd", "flannel", "mariadb", "mongodb"];
-/// The first this many of them exist in every cluster.
-pub const REQUIRED: usize = 2;
+/// Apps outside of the catalogue that the format describes if a cluster has them.
+const OTHER_APPS: [&str; 4] = ["discoverd", "flannel", "mariadb", "mongodb"];
+
+/// Returns the names of the apps in [`APPS`], each with whether a backup fails without that app.
+pub fn described_apps() -> Vec<(&'static str, bool)> {
+    // The database is the last component of the catalogue, and the first one that a backup needs.
+    let critical = Catalogue::own().components.iter().rev().filter(|component| component.critical);
+    let required = critical.map(|component| (component.name.as_str(), true));
+    required.chain(OTHER_APPS.map(|name| (name, false))).collect()
+}
 
 /// The partition for long, low-priority jobs.
 const PARTITION: &str = "background";

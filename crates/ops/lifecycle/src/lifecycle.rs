@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flynn_discoverd_client::{Client as Discoverd, DiscoverdError, Document};
+use flynn_cluster_client::{Cluster, ClusterError};
+use flynn_discoverd_client::{DiscoverdError, Document};
 use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
 use flynn_types::controller::{ExpandedFormation, VolumeState};
@@ -11,7 +12,6 @@ use flynn_types::discoverd::Instance;
 use flynn_types::host::{ActiveJob, metadata};
 use flynn_types::resource::ResourceType;
 use flynn_types::roster;
-use flynn_types::secret::Secret;
 use flynn_types::sirenia::{ClusterState, Role};
 use futures_util::future::join_all;
 
@@ -19,17 +19,14 @@ use crate::database::{self, Database, POSTGRES, Peer};
 use crate::view::{Host, Job, Process, View};
 use crate::{Removal, Roster, plan};
 
-pub(crate) const HOSTS: &str = "flynn-host";
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the handover of a database, with which a drain begins.
 const TURN_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A client of a whole cluster.
+/// Drains, patches and removes the hosts of a cluster, and reports on them.
 #[derive(Clone, Debug)]
-pub struct Cluster {
-    pub(crate) discoverd: Discoverd,
-    pub(crate) updates: flynn_update::Cluster,
-    host_key: Option<Secret>,
+pub struct Lifecycle {
+    pub(crate) cluster: Cluster,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +34,7 @@ pub enum LifecycleError {
     #[error("cannot ask discoverd")]
     Discovery(#[from] DiscoverdError),
     #[error(transparent)]
-    Cluster(#[from] flynn_update::ClusterError),
+    Cluster(#[from] ClusterError),
     #[error(transparent)]
     Request(#[from] ClientError),
     #[error(transparent)]
@@ -49,14 +46,13 @@ pub enum LifecycleError {
     Other(String),
 }
 
-impl Cluster {
-    /// `host_key` is the key of the host API, if the hosts require one.
-    pub fn new(discoverd: Discoverd, host_key: Option<Secret>) -> Self {
-        Self { updates: flynn_update::Cluster::new(discoverd.clone(), host_key.clone()), discoverd, host_key }
+impl Lifecycle {
+    pub fn new(cluster: Cluster) -> Self {
+        Self { cluster }
     }
 
     pub fn document(&self) -> Document<Roster> {
-        self.discoverd.document(roster::SERVICE)
+        self.cluster.discoverd.document(roster::SERVICE)
     }
 
     pub async fn roster(&self) -> Result<Roster, LifecycleError> {
@@ -89,9 +85,9 @@ impl Cluster {
         // Nothing connects to this address. It only makes the instance's id unique.
         let [a, b, c, port, ..] = uuid::Uuid::new_v4().into_bytes();
         let ticket = Instance::new("tcp", &format!("127.{a}.{b}.{c}:{}", u16::from(port) + 1), BTreeMap::new());
-        let registration = self.discoverd.register(roster::SERVICE, ticket.clone());
+        let registration = self.cluster.discoverd.register(roster::SERVICE, ticket.clone());
 
-        let mut queue = self.discoverd.watch(roster::SERVICE);
+        let mut queue = self.cluster.discoverd.watch(roster::SERVICE);
         let turn = async {
             while queue.view().leader.as_ref().is_none_or(|leader| leader.id != ticket.id) {
                 queue.next().await;
@@ -115,7 +111,7 @@ impl Cluster {
     /// Returns for each host the number of stored files that have their last copy there, once `without` is gone.
     pub async fn single_copies(&self, without: &str) -> Result<BTreeMap<String, u64>, LifecycleError> {
         let path = format!("/.well-known/single-copies/{}", flynn_http::path_segment(without));
-        match self.discoverd.http("http://blobstore.discoverd").get_json(&path).await {
+        match self.cluster.discoverd.http("http://blobstore.discoverd").get_json(&path).await {
             Err(err) if err.is_not_found() => Ok(BTreeMap::new()), // an earlier release
             counts => Ok(counts?),
         }
@@ -124,14 +120,14 @@ impl Cluster {
     /// Lets other peers take over if the host has the primary or the sync of PostgreSQL.
     pub async fn hand_over_database(&self, host: &str) -> Result<(), LifecycleError> {
         match self.writing_peer(host).await? {
-            Some(peer) => database::hand_over(&self.discoverd, POSTGRES, POSTGRES, &peer).await,
+            Some(peer) => database::hand_over(&self.cluster.discoverd, POSTGRES, POSTGRES, &peer).await,
             None => Ok(()),
         }
     }
 
     /// Returns the host's peer of PostgreSQL if commits wait for it and another peer can take its place.
     async fn writing_peer(&self, host: &str) -> Result<Option<Peer>, LifecycleError> {
-        let database = Database::observe(&self.discoverd, POSTGRES, POSTGRES).await?;
+        let database = Database::observe(&self.cluster.discoverd, POSTGRES, POSTGRES).await?;
         Ok(database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()).cloned())
     }
 
@@ -152,11 +148,11 @@ impl Cluster {
         let host = self.host(id).await?;
         let handover = async {
             // With several drains, the plan decides whether enough peers remain.
-            if self.registrations().await?.values().any(|host| host.meta.contains_key("drain")) {
+            if self.cluster.hosts().await?.iter().any(|host| host.is_draining()) {
                 return Ok(None);
             }
             let Some(peer) = self.writing_peer(id).await? else { return Ok(None) };
-            database::hand_over(&self.discoverd, POSTGRES, POSTGRES, &peer).await?;
+            database::hand_over(&self.cluster.discoverd, POSTGRES, POSTGRES, &peer).await?;
             host.stop_job(&peer.job).await?;
             Ok::<_, LifecycleError>(Some(format!("the {} of {POSTGRES} hands over", peer.role)))
         };
@@ -166,40 +162,23 @@ impl Cluster {
         Ok(description)
     }
 
-    /// Returns the registered hosts by id.
-    pub(crate) async fn registrations(&self) -> Result<BTreeMap<String, Instance>, LifecycleError> {
-        let instances = self.discoverd.instances(HOSTS).await?;
-        Ok(instances.into_iter().filter_map(|host| Some((host.meta.get("id")?.clone(), host))).collect())
-    }
-
-    pub(crate) async fn address(&self, id: &str) -> Result<String, LifecycleError> {
-        let instance = self.registrations().await?.remove(id);
-        instance.map(|instance| instance.addr).ok_or_else(|| LifecycleError::Other(format!("{id} is down")))
-    }
-
     pub(crate) async fn host(&self, id: &str) -> Result<HostClient, LifecycleError> {
-        Ok(self.client(&self.address(id).await?)?)
-    }
-
-    pub(crate) fn client(&self, address: &str) -> Result<HostClient, ClientError> {
-        HostClient::new(&format!("http://{address}"), self.host_key.as_ref().map(|key| key.expose().as_str()))
+        Ok(self.cluster.host(id).await?.client)
     }
 
     /// Whether discoverd alone shows that there is nothing to do, which spares controller and hosts the observation.
     pub(crate) async fn is_at_rest(&self) -> Result<bool, LifecycleError> {
         let roster = self.roster().await?;
-        let is_busy =
-            |host: &Instance| host.meta.keys().any(|key| key == "drain" || key.contains(roster::MOVING_TAG_PREFIX));
-        let database = self.discoverd.document::<Option<ClusterState>>(POSTGRES).read().await?;
+        let database = self.cluster.discoverd.document::<Option<ClusterState>>(POSTGRES).read().await?;
         let lacks_peer =
             database.and_then(|it| it.value).is_some_and(|state| !state.singleton && state.asyncs.is_empty());
         let has_work =
             roster.absences.gone().next().is_some() || !roster.drains.is_empty() || roster.running_patch().is_some();
-        Ok(!has_work && !lacks_peer && !self.registrations().await?.values().any(is_busy))
+        Ok(!has_work && !lacks_peer && !self.cluster.hosts().await?.iter().any(is_busy))
     }
 
     pub(crate) async fn observe(&self) -> Result<View, LifecycleError> {
-        let controller = self.updates.controller().await?;
+        let controller = self.cluster.controller().await?;
         let apps: BTreeMap<_, _> = controller.apps().await?.into_iter().map(|app| (app.id, app.name)).collect();
         let processes: Vec<_> = controller.active_formations().await?.iter().flat_map(processes).collect();
         // Before the hosts' lists, so that a recorded volume that they lack is really missing.
@@ -208,8 +187,9 @@ impl Cluster {
             let is_lasting = volume.state == VolumeState::Created && !volume.delete_on_stop;
             is_lasting && !volume.job_type.is_empty() && apps.contains_key(&volume.app_id)
         });
-        let hosts = self.registrations().await?.into_iter().map(async |(id, instance)| {
-            Some((id, tokio::time::timeout(QUERY_TIMEOUT, self.observe_host(&instance)).await.ok()?.ok()?))
+        let hosts = self.cluster.hosts().await?.into_iter().map(async |host| {
+            let observed = tokio::time::timeout(QUERY_TIMEOUT, Self::observe_host(&host)).await.ok()?.ok()?;
+            Some((host.id.to_string(), observed))
         });
         let hosts = join_all(hosts).await.into_iter().flatten().collect();
         let mut databases: Vec<Database> = Vec::new();
@@ -219,7 +199,7 @@ impl Cluster {
                 // A deployment replaces the peers. One more than there can be keeps all other changes waiting.
                 Some(database) => database.desired_peers += process.count + 1,
                 None => {
-                    let database = Database::observe(&self.discoverd, service, &process.kind).await?;
+                    let database = Database::observe(&self.cluster.discoverd, service, &process.kind).await?;
                     databases.push(Database { desired_peers: process.count, ..database });
                 }
             }
@@ -227,22 +207,26 @@ impl Cluster {
         Ok(View { roster: self.roster().await?, hosts, apps, processes, volumes, databases })
     }
 
-    async fn observe_host(&self, instance: &Instance) -> Result<Host, ClientError> {
-        let client = self.client(&instance.addr)?;
+    async fn observe_host(host: &flynn_cluster_client::Host) -> Result<Host, ClientError> {
+        let client = &host.client;
         // In this order: a copy is tagged before it is created, and a source before its job is stopped.
         let volumes = client.volumes().await?;
         let status = client.status().await?;
         let jobs = if status.draining { client.jobs(true).await? } else { BTreeMap::new() };
-        let is_closed = ["shutdown", "disk-full"].iter().any(|key| instance.meta.contains_key(*key));
         Ok(Host {
             is_draining: status.draining,
-            takes_jobs: !status.draining && !is_closed && status.network.is_some(),
+            takes_jobs: !status.draining && !host.is_closed() && status.network.is_some(),
             tags: status.tags,
             memory_bytes: client.stats().await?.memory_total_bytes.try_into().unwrap_or(i64::MAX),
             jobs: jobs.values().map(job).collect(),
             volumes,
         })
     }
+}
+
+/// Whether the host drains, or takes part in the move of a volume.
+fn is_busy(host: &flynn_cluster_client::Host) -> bool {
+    host.is_draining() || host.tags().any(|(key, _)| key.starts_with(roster::MOVING_TAG_PREFIX))
 }
 
 pub(crate) fn job(active: &ActiveJob) -> Job {

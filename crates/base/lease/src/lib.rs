@@ -2,8 +2,13 @@
 //!
 //! The document is the Go implementation's with `HostID` added to every lease, so that
 //! a restored backup keeps its subnets.
+//!
+//! **Invariant:** entries and fields that this version does not know survive every change of the document.
+
+#![forbid(unsafe_code)]
 
 mod document;
+mod net;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +20,10 @@ use serde::{Deserialize, Serialize};
 
 pub use document::{InvalidSettings, LeaseEntry, Leases, Settings};
 
-use crate::{Ipv4Net, MacAddr};
+pub use net::{InvalidNet, Ipv4Net, MacAddr};
+
+/// The service whose metadata is the [`Leases`].
+pub const SERVICE: &str = "flannel";
 
 /// A host picks at random among this many free subnets, so that hosts that start together rarely collide.
 const MAX_CANDIDATES: usize = 100;
@@ -58,7 +66,7 @@ impl Lease {
     }
 
     /// The subnet of one of this host's addresses.
-    pub(crate) fn subnet_of(&self, ip: Ipv4Addr) -> Ipv4Net {
+    pub fn subnet_of(&self, ip: Ipv4Addr) -> Ipv4Net {
         self.subnets().find(|subnet| subnet.contains(ip)).unwrap_or(self.subnet)
     }
 
@@ -69,7 +77,7 @@ impl Lease {
     }
 }
 
-pub(crate) fn vtep_mac(subnet: Ipv4Net) -> MacAddr {
+pub fn vtep_mac(subnet: Ipv4Net) -> MacAddr {
     let [a, b, c, d] = subnet.address().octets();
     MacAddr([0x02, 0x42, a, b, c, d])
 }
@@ -208,15 +216,15 @@ fn pick_additional_subnet(
 
 /// A host that still has a lease but is no longer a member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DepartedHost {
-    pub(crate) host_id: HostId,
+pub struct DepartedHost {
+    pub host_id: HostId,
     /// Its last address, unless another host uses that now.
-    pub(crate) last_seen_at: Option<Ipv4Addr>,
+    pub last_seen_at: Option<Ipv4Addr>,
 }
 
 /// Returns the hosts whose subnets may be reclaimed when no other is free. `hosts` are the cluster's members, including
 /// unreachable ones; `external_ip` is the address of the host that needs a subnet.
-pub(crate) fn departed(leases: &Leases, hosts: &BTreeSet<HostId>, external_ip: Ipv4Addr) -> Vec<DepartedHost> {
+pub fn departed(leases: &Leases, hosts: &BTreeSet<HostId>, external_ip: Ipv4Addr) -> Vec<DepartedHost> {
     let is_member = |entry: &LeaseEntry| entry.host_id.as_ref().is_none_or(|id| hosts.contains(id));
     let (members, former_members): (Vec<_>, Vec<_>) = leases.iter().map(|(_, entry)| entry).partition(is_member);
     let is_taken = |ip: Ipv4Addr| ip == external_ip || members.iter().any(|entry| entry.public_ip == ip);
@@ -233,16 +241,16 @@ pub(crate) fn departed(leases: &Leases, hosts: &BTreeSet<HostId>, external_ip: I
 
 /// A subnet of another host, and where to send its packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Peer {
-    pub(crate) subnet: Ipv4Net,
-    pub(crate) public_ip: Ipv4Addr,
-    pub(crate) vtep_mac: MacAddr,
-    pub(crate) status_port: u16,
+pub struct Peer {
+    pub subnet: Ipv4Net,
+    pub public_ip: Ipv4Addr,
+    pub vtep_mac: MacAddr,
+    pub status_port: u16,
 }
 
 /// Returns the overlay peers of the host that holds `own_lease`. Skips leases that use another backend, lie outside the
 /// network, overlap our subnets, or have our address (its previous owner has not updated its lease yet).
-pub(crate) fn peers(leases: &Leases, own_lease: &Lease, external_ip: Ipv4Addr) -> Vec<Peer> {
+pub fn peers(leases: &Leases, own_lease: &Lease, external_ip: Ipv4Addr) -> Vec<Peer> {
     leases
         .iter()
         .filter(|(subnet, entry)| {

@@ -45,7 +45,7 @@ impl Ipv4Net {
     }
 
     /// Returns the address with only the host bits set.
-    pub(crate) fn host_mask(self) -> Ipv4Addr {
+    pub fn host_mask(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(!mask(self.prefix_len))
     }
 

@@ -1,0 +1,46 @@
+//! The rights of components in the internal APIs.
+
+use serde::Deserialize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Right {
+    /// Uses the host API and changes any service. A component that can start jobs can do whatever a host can.
+    ControlHosts,
+    /// Sees the controller's key in discovery.
+    ReadControllerKey,
+    /// Gets the key of the secrets in the controller's database.
+    ReadDatabaseKey,
+    /// Creates, inspects, limits and drops the databases of apps, through their provider.
+    ManageDatabases,
+    /// Reads and sets the limits of one database at the primary.
+    SetDatabaseLimits,
+    /// Lists the usage of all databases at the primary.
+    ReadDatabaseUsage,
+    StopDatabasePeers,
+    ReadLogs,
+    DeleteLogs,
+    /// Takes a snapshot of all logs from an aggregator.
+    CopyLogs,
+    /// Accepts connections from build jobs, which are isolated from all other components.
+    ServeBuilds,
+    /// Gets a quarter of its host's memory, unless an operator has set a limit.
+    UseHostMemory,
+}
+
+/// Everything that one job of a component may do beyond the things that an app may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The one service of the platform that the job may change in discovery.
+    pub service: Option<&'static str>,
+    pub rights: &'static [Right],
+}
+
+impl Grant {
+    /// For a job of the platform that cannot be identified any further, such as a component on another host.
+    pub const NONE: Self = Self { service: None, rights: &[] };
+
+    pub fn has(self, right: Right) -> bool {
+        self.rights.contains(&right)
+    }
+}
