@@ -11,7 +11,7 @@ use axum::Router;
 use axum::response::Response;
 use chrono::{DateTime, Utc};
 use flynn_container::{Runtime, UserNamespace};
-use flynn_identity::{Caller, Grant, Identities};
+use flynn_identity::{Caller, Grant, Identities, is_local_address};
 use flynn_logmux::LogMux;
 use flynn_types::host::{ActiveJob, Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
 use flynn_types::id::{HostId, JobId};
@@ -155,8 +155,11 @@ impl Host {
         }
         match (ip, &*self.runner.network.borrow()) {
             (IpAddr::V4(ip), Some(network)) if network.is_for_containers(ip) => Caller::Component(Grant::NONE),
-            // A daemon that is still starting must not take a container for a host.
-            (IpAddr::V4(ip), None) if self.config.container_network.contains(ip) => Caller::Component(Grant::NONE),
+            // A daemon that is still starting must not take a container for a host. Nor must it take the router, which calls
+            // from the bridge's address, for a container: discovery would refuse it for as long as its connection lasts.
+            (IpAddr::V4(ip), None) if self.config.container_network.contains(ip) && !is_local_address(ip.into()) => {
+                Caller::Component(Grant::NONE)
+            }
             _ => Caller::Host,
         }
     }

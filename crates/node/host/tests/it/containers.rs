@@ -248,3 +248,13 @@ async fn a_host_whose_network_is_not_up_yet_does_not_trust_unknown_containers() 
     }
     host.detach().await;
 }
+
+/// The loopback network stands in for the bridge, whose address the host has from its last run.
+#[tokio::test]
+async fn a_host_whose_network_is_not_up_yet_knows_its_own_router() {
+    let dir = Dir::new();
+    let host = TestHost::start_with(&dir, Options { container_network: "127.0.0.0/16", ..Options::default() }).await;
+
+    assert_eq!(host.host.caller([127, 0, 0, 1].into()), flynn_identity::Caller::Host);
+    host.detach().await;
+}

@@ -67,6 +67,7 @@ impl Drop for Dir {
 
 pub(crate) struct Options {
     pub(crate) id: &'static str,
+    pub(crate) container_network: &'static str,
     pub(crate) auth_key: Option<String>,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) max_job_concurrency: usize,
@@ -81,6 +82,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             id: "host1",
+            container_network: "10.213.0.0/16",
             auth_key: None,
             tags: BTreeMap::new(),
             max_job_concurrency: 4,
@@ -176,7 +178,7 @@ impl TestHost {
             discoverd: discoverd.subscribe(),
         };
         let config = HostConfig {
-            container_network: "10.213.0.0/16".parse().unwrap(),
+            container_network: options.container_network.parse().unwrap(),
             id,
             external_ip: [127, 0, 0, 1].into(),
             listen_ip: String::new(),
