@@ -24,8 +24,10 @@ async fn a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
     let worker = cluster.worker().await;
     let (app, release) = cluster.running("crashing", "one-by-one", &[("web", 2)]).await;
     let next = cluster.release(&app, &["web"]).await;
+    let started_at = Instant::now();
     let deployment = cluster.deploy(&app, &next).await;
     cluster.wait_until_finished(&deployment).await;
+    let without_history = started_at.elapsed();
     let pool = PgPool::connect_with(cluster.database.options()).await.expect("connect");
     let history = "INSERT INTO job_cache (cluster_id, app_id, release_id, process_type, state, created_at, updated_at)
         SELECT 'host-' || n, $1::uuid, $2::uuid, 'web', 'down', at, at
@@ -46,7 +48,8 @@ async fn a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
     assert_eq!(cluster.wait_until_finished(&back).await.status, Some(DeploymentStatus::Complete));
     let took = started_at.elapsed();
     eprintln!("with {CRASHES} dead jobs: lists and a deployment of two jobs in {took:?}");
-    assert!(took < flynn_test_support::timeout::seconds(5), "{took:?}");
+    // The first deployment shows how busy the machine is.
+    assert!(took < without_history * 3 + flynn_test_support::timeout::seconds(5), "{took:?} after {without_history:?}");
 
     let started_at = Instant::now();
     let policy = RetentionPolicy { jobs: 100, ..RetentionPolicy::default() };
