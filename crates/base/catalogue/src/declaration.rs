@@ -32,7 +32,7 @@ pub enum Variable {
     Setting {
         from: Source,
     },
-    /// The id of the artifact of this image. Every update sets it anew.
+    /// The id of the artifact of this image. Every update replaces it.
     Image {
         image: String,
     },

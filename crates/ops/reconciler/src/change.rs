@@ -116,8 +116,8 @@ async fn wait_for_jobs(controller: &Client, formation: &Formation) -> Result<(),
 
 fn failure(job: &Job) -> Option<String> {
     if let Some(error) = &job.host_error {
-        return Some(format!("a {} job did not start: {error}", job.kind));
+        return Some(format!("a {} job failed: {error}", job.kind));
     }
     let status = job.exit_status.filter(|status| *status != 0)?;
-    Some(format!("a {} job exited with status {status}; see flynn-host log {}", job.kind, job.id))
+    Some(format!("a {} job failed with exit status {status}; see flynn-host log {}", job.kind, job.id))
 }

@@ -171,9 +171,17 @@ pub(crate) fn run_as(platform: &Platform, app: &str, process_type: &str, script:
     let jobs = platform.jobs(&App { id: app.into(), ..App::default() }).unwrap();
     let job = jobs.iter().find(|job| job.kind == process_type && job.state == Some(JobState::Up)).unwrap();
     let host = platform.cluster.host_named(&job.host_id).unwrap();
-    let network = format!("--net={}/state/container/{}/netns", host.dir().display(), job.id);
+
+    // An installed server keeps its state elsewhere than a plain test host, and has no busybox.
+    let namespace = host.output(["grep", "-om1", &format!("/[^ ]*{}/netns", job.id), "/proc/mounts"]).unwrap();
+    let network = format!("--net={}", namespace.trim());
+    let busybox = platform.cluster.dir().join("busybox");
+    if !busybox.exists() {
+        std::fs::copy("/usr/bin/busybox", &busybox).unwrap();
+    }
+
     let script = format!("DISCOVERD=http://$(ip route | awk '/^default/ {{ print $3 }}'):1111\n{script}");
-    host.output(["nsenter", &network, "busybox", "sh", "-c", &script]).unwrap()
+    host.output(["nsenter", &network, busybox.to_str().unwrap(), "sh", "-c", &script]).unwrap()
 }
 
 /// The registrations are incomplete, so an admitted one gets 400.

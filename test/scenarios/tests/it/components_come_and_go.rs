@@ -77,7 +77,7 @@ fn a_failed_update_removes_the_components_that_it_added() {
     let output = servers.refused(0, &format!("flynn-host update --tarball {SECOND}/flynn-{SECOND}.tar")).unwrap();
 
     assert_contains(&output, &["routing greeter.demo.localhost to flynn-greeter", "removing flynn-greeter"]);
-    assert_contains(&output, &["failed and was undone: starting flynn-crasher failed", "exited with status 7"]);
+    assert_contains(&output, &["failed and was undone: starting flynn-crasher failed", "exit status 7"]);
     assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
     assert_eq!(object_ids(&servers.platform), before);
     assert!(!servers.run(0, "flynn-host ps").unwrap().contains("flynn-greeter"));
