@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_harness::{Cluster, ClusterOptions, Daemon, Effect, HostState, Ready, SyscallFault, wait_until};
+use flynn_harness::{Cluster, ClusterOptions, Daemon, Effect, Host, HostState, Ready, SyscallFault, wait_until};
 
 const PORT: u16 = 8080;
 
@@ -27,6 +27,17 @@ fn can_reach(cluster: &Cluster, from: usize, to: usize) -> bool {
     let url = format!("http://{}:{PORT}/id", cluster.host(to).ip());
     let limit = flynn_test_support::timeout::factor().to_string();
     cluster.host(from).exec(["curl", "-sf", "--max-time", &limit, &url]).unwrap().status.success()
+}
+
+/// The web server answers each request in a child process, which may outlive its answer for a moment.
+fn wait_until_idle(host: Host<'_>) {
+    wait_until(Duration::from_secs(5), "the web server's children end", || {
+        let processes = host.inventory().unwrap().processes;
+        // A process that is exiting has only its id left.
+        let is_busy = processes.iter().any(|process| process.contains("busybox") || process.ends_with(' '));
+        if is_busy { Err(processes) } else { Ok(()) }
+    })
+    .unwrap();
 }
 
 #[test]
@@ -112,6 +123,7 @@ fn a_power_cut_takes_everything_but_the_disk() {
     assert_eq!(host.state(), HostState::Down);
     assert!(host.probe(PORT, "/id").is_err());
     cluster.start_in_order(&[1, 0]).unwrap();
+    wait_until_idle(host);
     let inventory = host.inventory().unwrap();
     assert!(!inventory.mounts.contains("/run/volatile"));
     assert!(inventory.processes.is_empty(), "{inventory:?}");
@@ -137,6 +149,7 @@ fn killing_or_freezing_the_daemon_leaves_the_host_running() {
     })
     .unwrap();
     host.start_daemon().unwrap();
+    wait_until_idle(host);
     let more = host.inventory().unwrap().added_since(&before);
     assert!(more.len() == 1 && more[0].ends_with("sleep 1000"), "{more:?}");
     cluster.down().unwrap();
