@@ -20,7 +20,7 @@ use super::memory::MemoryGuard;
 use super::plan::{self, Disk};
 use super::tenants::{self, Record, Tenant};
 use super::{Quotas, api};
-use crate::sql::SqlError;
+use crate::sql::{Sql, SqlError};
 use crate::{Postgres, PostgresError};
 
 /// Between two looks at the free space and the number of processes, which need no connection.
@@ -33,6 +33,9 @@ const NOTABLE_PROCESSES: usize = 10;
 const MAX_OWNERS_AGE: Duration = Duration::from_secs(60);
 const MIN_OWNERS_AGE: Duration = Duration::from_secs(1);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many bytes of the log the sync has yet to receive.
+const LAG_QUERY: &str = "SELECT greatest(max(pg_current_wal_lsn() - write_lsn), 0)::text \
+    FROM pg_stat_replication WHERE state = 'streaming'";
 
 pub(crate) struct Enforcer {
     database: Arc<Postgres>,
@@ -50,6 +53,8 @@ struct State {
     histories: BTreeMap<String, History>,
     owners: BTreeMap<String, Owner>,
     owners_read_at: Option<Instant>,
+    /// By address.
+    standby_disks: BTreeMap<String, Disk>,
 }
 
 impl Enforcer {
@@ -106,8 +111,8 @@ impl Enforcer {
     /// Applies the limits, and returns the usage of all roles. The size of `exact_role` does not come from the cache.
     pub(super) async fn pass(&self, exact_role: Option<&str>) -> Result<Vec<DatabaseUsage>, PostgresError> {
         let state = &mut *self.state.lock().await;
-        let disk = self.fullest_disk().await?;
         let mut sql = self.database.sql_if_writable().await?;
+        let disk = self.fullest_disk(state, &mut sql).await?;
         let tenants = tenants::list(&mut sql).await?;
         self.refresh_owners(state, &tenants).await?;
 
@@ -152,16 +157,23 @@ impl Enforcer {
         Ok(usages)
     }
 
-    /// Standbys store the same data, so the fullest disk counts. A peer that does not respond is left out.
-    async fn fullest_disk(&self) -> std::io::Result<Disk> {
+    /// Standbys store the same data, so the fullest disk counts. For a standby that is slow to respond, which is likely
+    /// while an app floods it, its last answer counts.
+    async fn fullest_disk(&self, state: &mut State, sql: &mut Sql) -> Result<Disk, PostgresError> {
         let cluster = self.peer.snapshot().peer.state.unwrap_or_default();
-        let standbys = join_all(cluster.sync.iter().chain(&cluster.asyncs).map(api::disk_of)).await;
+        let standbys: Vec<_> = cluster.sync.iter().chain(&cluster.asyncs).collect();
+        let answers = join_all(standbys.iter().copied().map(api::disk_of)).await;
 
-        let mut fullest = self.own_disk()?;
-        for disk in standbys.into_iter().flatten() {
-            fullest = std::cmp::min_by_key(fullest, disk, |disk| disk.headroom());
+        let mut earlier = std::mem::take(&mut state.standby_disks);
+        for (standby, answer) in standbys.into_iter().zip(answers) {
+            if let Some(disk) = answer.or(earlier.remove(&standby.addr)) {
+                state.standby_disks.insert(standby.addr.clone(), disk);
+            }
         }
-        Ok(fullest)
+
+        let lag_bytes = sql.query_number(LAG_QUERY).await?;
+        let disks = state.standby_disks.values().map(|disk| disk.after_replaying(lag_bytes));
+        Ok(disks.fold(self.own_disk()?, Disk::tighter))
     }
 
     /// Fails only if the owners were never read, because the platform's own databases must not be taken for those of apps.

@@ -40,8 +40,14 @@ impl Disk {
         (self.free_bytes < self.reserve_bytes).then_some(self.free_bytes / 8)
     }
 
-    pub(super) fn headroom(self) -> i128 {
-        i128::from(self.free_bytes) - i128::from(self.reserve_bytes)
+    /// Returns the disk that allows apps less. A large disk far below its reserve may still have more room than a small one.
+    pub(super) fn tighter(self, other: Self) -> Self {
+        std::cmp::min_by_key(self, other, |disk| disk.allowance().unwrap_or(u64::MAX))
+    }
+
+    /// Returns a standby's disk as it will be when it has caught up: it stores each change in the log and in the table.
+    pub(super) fn after_replaying(self, lag_bytes: u64) -> Self {
+        Self { free_bytes: self.free_bytes.saturating_sub(2 * lag_bytes), ..self }
     }
 }
 
@@ -116,6 +122,15 @@ mod tests {
         {
             assert_eq!(connection_limit(used, limit, share, 400), expected, "{used} of {limit}");
         }
+    }
+
+    #[test]
+    fn a_small_disk_is_protected_while_a_large_one_is_below_its_reserve_too() {
+        let large = Disk { free_bytes: 18_000 * MB, reserve_bytes: 20_000 * MB };
+        let small = Disk { free_bytes: 800 * MB, reserve_bytes: 512 * MB };
+
+        assert_eq!(large.tighter(small).allowance(), Some(2250 * MB));
+        assert_eq!(large.tighter(small.after_replaying(200 * MB)).allowance(), Some(50 * MB));
     }
 
     #[test]

@@ -61,7 +61,9 @@ impl App {
 
     async fn run(&self, sql: &'static str) -> Result<(), String> {
         let mut connection = PgConnection::connect_with(&self.options).await.map_err(|err| err.to_string())?;
-        connection.execute(sql).await.map_err(|err| err.to_string())?;
+        // A commit waits for ever once the sync's disk is full.
+        let result = tokio::time::timeout(wait_timeout() * 2, connection.execute(sql)).await.expect(sql);
+        result.map_err(|err| err.to_string())?;
         connection.close().await.map_err(|err| err.to_string())
     }
 
