@@ -82,7 +82,9 @@ async fn no_line_is_lost_or_doubled_when_the_daemon_is_killed() {
     for round in 0..=rounds {
         let daemon = Daemon::start(dir.path());
         let kill_at = Instant::now() + Duration::from_millis(rand::rng().random_range(20..250));
-        while Instant::now() < kill_at {
+        // A busy machine writes less in that time, so the last round goes on until the log was rotated twice.
+        let give_up_at = kill_at + Duration::from_secs(if round < rounds { 0 } else { 60 });
+        while Instant::now() < if read_backups.len() > 1 { kill_at } else { give_up_at } {
             for (id, spool) in &mut spools {
                 for _ in 0..5 {
                     // Lines over several records and several lines in one record.
