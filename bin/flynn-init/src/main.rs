@@ -15,6 +15,7 @@ mod log;
 mod monitor;
 mod services;
 mod sys;
+mod tools;
 mod wire;
 
 use std::ffi::{OsStr, OsString};
@@ -25,6 +26,10 @@ fn main() -> ExitCode {
     match arguments.as_slice() {
         [] => init::run(),
         [mode, run_dir] if mode == "monitor" => monitor::run(run_dir.as_ref()),
+        [mode] if mode == "exec" => finish(mode, init::exec::serve()),
+        [mode, path] if mode == "pack" => finish(path, tools::pack(path.as_ref())),
+        [mode, path, name] if mode == "unpack" => finish(path, tools::unpack(path.as_ref(), name)),
+        [mode, address] if mode == "connect" => finish(address, tools::connect(&address.to_string_lossy())),
         [mode, source, targets @ ..] if mode == "copy" => {
             if copy(source, targets).is_ok() {
                 ExitCode::SUCCESS
@@ -37,6 +42,12 @@ fn main() -> ExitCode {
             ExitCode::from(64)
         }
     }
+}
+
+fn finish(subject: &OsStr, result: std::io::Result<()>) -> ExitCode {
+    let Err(err) = result else { return ExitCode::SUCCESS };
+    log::write_raw(format_args!("{}: {}", subject.display(), flynn_types::error::with_causes(&err)));
+    ExitCode::FAILURE
 }
 
 /// The job of `flynn-host check`, whose container has no other program.

@@ -24,6 +24,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
 /// Returns the discoverd registration. It carries only the first API key, because clients expect a single one.
 fn discovery(component: &Component, config: &Config, port: u16) -> anyhow::Result<Option<Discovery>> {
     let Some(client) = component.discovery()? else { return Ok(None) };
+    flynn_app_log::forward(client.clone());
     let mut instance = component.instance("http", port)?;
     if let Some(key) = config.keys.first() {
         instance.meta.insert("AUTH_KEY".to_owned(), key.to_owned());

@@ -31,6 +31,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let listener = component.listen(DEFAULT_PORT).await?;
     let discovery = match component.discovery()? {
         Some(client) => {
+            flynn_app_log::forward(client.clone());
             let instance = component.instance("http", listener.local_addr()?.port())?;
             Some(Discovery { client, instance })
         }

@@ -7,6 +7,8 @@ pub(crate) use flynn_attach::{Sink, Source};
 use flynn_controller_client::Client;
 use flynn_http_client::{Attachment, Detached, Hijacked};
 use flynn_types::controller::{NewJob, Release, release_meta};
+use flynn_types::host::exec::ExecRequest;
+use tokio::io::AsyncWriteExt as _;
 
 use crate::context::variable;
 use crate::failure::Failure;
@@ -63,6 +65,43 @@ pub(crate) async fn pipe(
         flynn_attach::wait_until_started(controller.run_attached(app, &job)).await.inspect_err(interrupt::record)?;
     let kill_after = HELPER_STOP_GRACE_PERIOD;
     join(job?, LocalIo { input, output, interactive: false, events, kill_after, message: output::message }).await
+}
+
+/// Runs a command in a running job. Without `streams`, it is attached to this process, as in [`run`].
+pub(crate) async fn exec(
+    controller: &Client,
+    app: &str,
+    job: &str,
+    args: Vec<String>,
+    streams: Option<(Source, Sink)>,
+) -> Result<(), Failure> {
+    let interactive = streams.is_none() && flynn_attach::is_interactive();
+    let mut request = ExecRequest { args, ..ExecRequest::default() };
+    if interactive {
+        let size = flynn_attach::size();
+        request.terminal = Some((size.height, size.width));
+        request.env.extend(variable("TERM").map(|term| ("TERM".into(), term)));
+    }
+
+    let (session, events) = flynn_attach::wait_until_started(start_exec(controller, app, job, &request)).await?;
+    let (input, output) = streams.unwrap_or_else(|| (Box::new(std::io::stdin()), Box::new(std::io::stdout())));
+    join(
+        session?,
+        LocalIo { input, output, interactive, events, kill_after: STOP_GRACE_PERIOD, message: output::message },
+    )
+    .await
+}
+
+async fn start_exec(
+    controller: &Client,
+    app: &str,
+    job: &str,
+    request: &ExecRequest,
+) -> Result<Attachment<Hijacked>, Failure> {
+    let mut connection = controller.exec(app, job).await?;
+    connection.write_all(format!("{}\n", serde_json::json!(request)).as_bytes()).await?;
+    connection.flush().await?;
+    Ok(Attachment::plain(connection))
 }
 
 async fn join(job: Attachment<Hijacked>, local: LocalIo) -> Result<(), Failure> {

@@ -73,6 +73,24 @@ pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> 
     Ok(id)
 }
 
+/// Like [`create`], for a release whose purpose its content does not show.
+pub(crate) async fn create_described(
+    controller: &Client,
+    app: &str,
+    release: Release,
+    description: &str,
+) -> Result<ReleaseId, Failure> {
+    let new = Release { id: String::new(), created_at: None, ..release };
+    let id = ReleaseId::new(controller.create_described_release(&new, description).await?.id);
+    deploy(controller, app, &id).await?;
+    Ok(id)
+}
+
+/// Replaces all jobs, so that they see a change of the app.
+pub(crate) async fn redeploy(controller: &Client, app: &str, description: &str) -> Result<ReleaseId, Failure> {
+    create_described(controller, app, base(controller, app).await?, description).await
+}
+
 /// Deploys a change of an app's environment unless it changes nothing, and returns the result. First waits for a running
 /// deployment, which an interrupted command may have started.
 pub(crate) async fn change_env(
@@ -94,6 +112,9 @@ pub(crate) async fn change_env(
 
 /// Deploys a release and waits, without a timeout, until the deployment finishes.
 pub(crate) async fn deploy(controller: &Client, app: &str, release: &ReleaseId) -> Result<(), Failure> {
+    if let Some(notice) = controller.pause_notice(app).await {
+        output::message(&notice);
+    }
     controller.deploy_and_wait(app, release.as_str(), show).await.map_err(|err| match err {
         DeployError::Request(err) => err.into(),
         DeployError::Failed(reason) => Failure::new(reason),

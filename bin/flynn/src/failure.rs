@@ -20,6 +20,11 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Names what is missing, after the words that scripts look for.
+    pub(crate) fn not_found(detail: impl std::fmt::Display) -> Self {
+        Self::new(format!("controller: resource not found: {detail}"))
+    }
+
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self::Message { text: text.into(), hint: None }
     }

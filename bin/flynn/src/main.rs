@@ -14,11 +14,13 @@ mod context;
 mod deploy;
 mod failure;
 mod interrupt;
+mod jobs;
 mod local;
 mod oauth;
 mod output;
 mod progress;
 mod prompt;
+mod spellings;
 mod suggest;
 mod table;
 mod target;
@@ -31,6 +33,7 @@ use std::process::ExitCode;
 use commands::{Command, help};
 use context::Context;
 use failure::Failure;
+use spellings::Line;
 use usage::{Arguments, Order, ParseError, Usage};
 
 fn main() -> ExitCode {
@@ -61,6 +64,7 @@ fn command_line() -> Result<Vec<String>, Failure> {
 }
 
 fn run(words: &[String]) -> Result<(), Failure> {
+    let words = &spellings::with_short_app_option(words);
     let arguments = match read(&help::program_usage(), "flynn", help::PROGRAM, words, Order::OptionsFirst)? {
         Some(arguments) => arguments,
         None => return output::print(&help::program()),
@@ -68,15 +72,15 @@ fn run(words: &[String]) -> Result<(), Failure> {
     if arguments.has("--version") {
         return output::print_line(commands::own_version());
     }
-    let command = commands::find(arguments.value("<command>").unwrap_or_default())?;
-    let words: Vec<String> = arguments.values("<args>").into_iter().map(str::to_owned).collect();
+    let Line { command, words, app } =
+        Line::read(arguments.value("<command>").unwrap_or_default(), &arguments.values("<args>"))?;
     let usage = Usage::of(command.name, command.help);
     let name = format!("flynn {}", command.name);
     let Some(read) = read(&usage, &name, command.help, &words, command.order)? else {
         return output::print(command.help);
     };
     let option = |name: &str| arguments.value(name).map(str::to_owned);
-    let context = Context::new(option("-a"), option("-c"));
+    let context = Context::new(app.or_else(|| option("-a")), option("-c"));
     execute(command, &context, &read)
 }
 

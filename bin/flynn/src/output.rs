@@ -122,6 +122,11 @@ fn wants_colours() -> bool {
     set("NO_COLOR").is_none() && set("TERM").is_none_or(|term| term != "dumb")
 }
 
+/// Whether a table gets the columns that were added after scripts came to depend on it.
+pub(crate) fn is_wide(arguments: &crate::usage::Arguments) -> bool {
+    arguments.has("--wide") || io::stdout().is_terminal()
+}
+
 pub(crate) fn stderr_is_terminal() -> bool {
     io::stderr().is_terminal()
 }

@@ -80,7 +80,7 @@ fn names_say_the_idea() {
 }
 
 /// Beginnings of messages that existing clients compare to the letter.
-const WIRE_MESSAGES: [&str; 1] = ["Service metadata for "];
+const WIRE_MESSAGES: &[&str] = &["Initial {0} job", "Service metadata for "];
 
 #[test]
 fn errors_are_lower_case_phrases() {

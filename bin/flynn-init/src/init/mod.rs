@@ -10,12 +10,14 @@
 //! are queued, so that a kill always takes effect immediately.
 
 mod command;
+pub(crate) mod exec;
 mod hosts;
 mod job;
 mod orphans;
 
 use std::io;
 use std::os::fd::AsFd as _;
+use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -69,6 +71,8 @@ struct Init {
     terminal: Option<job::Terminal>,
     job: Phase,
     services: Option<Services>,
+    /// Accepts the connections of [`exec`].
+    exec_listener: Option<OwnedFd>,
     /// Set when deregistration of the services starts.
     deregister_deadline: Option<Instant>,
     /// Runs once the services are deregistered.
@@ -121,6 +125,7 @@ impl Init {
             terminal: None,
             job: Phase::Initial,
             services: None,
+            exec_listener: None,
             deregister_deadline: None,
             deferred: Vec::new(),
             stop: Stop::NotRequested,
@@ -174,7 +179,12 @@ impl Init {
                 let state = state.clone();
                 return Ok(self.finish(state));
             }
-            let (signals, control, services) = self.wait()?;
+            let [signals, control, services, exec] = self.wait()?;
+            if let Some(listener) = self.exec_listener.as_ref().filter(|_| exec)
+                && let Err(err) = exec::accept(listener, &self.config)
+            {
+                log::write(Level::Error, format_args!("a command cannot be started: {err}"));
+            }
             if signals {
                 self.handle_signals()?;
             }
@@ -198,7 +208,7 @@ impl Init {
         }
     }
 
-    fn wait(&self) -> io::Result<(bool, bool, bool)> {
+    fn wait(&self) -> io::Result<[bool; 4]> {
         let mut fds = vec![
             PollFd::from_borrowed_fd(self.signals.as_fd(), PollFlags::IN),
             PollFd::from_borrowed_fd(self.control.fd(), sys::interest(true, self.control.has_output())),
@@ -206,6 +216,8 @@ impl Init {
         if let Some(services) = &self.services {
             fds.push(PollFd::from_borrowed_fd(services.events(), PollFlags::IN));
         }
+        let exec_position = fds.len();
+        fds.extend(self.exec_listener.iter().map(|listener| PollFd::new(listener, PollFlags::IN)));
         let is_waiting = !self.deferred.is_empty() || matches!(self.job, Phase::Exiting(_));
         let deadline = self.deregister_deadline.filter(|_| is_waiting);
         let timeout = match self.stop {
@@ -214,7 +226,7 @@ impl Init {
         };
         sys::wait(&mut fds, timeout)?;
         let ready = |index: usize| fds.get(index).is_some_and(|fd| !fd.revents().is_empty());
-        Ok((ready(0), ready(1), ready(2)))
+        Ok([ready(0), ready(1), self.services.is_some() && ready(2), ready(exec_position)])
     }
 
     fn report(&mut self, event: &FromInit) {
@@ -236,6 +248,7 @@ impl Init {
     fn handle_call(&mut self, call: ToInit) {
         match call {
             ToInit::Resume { id } => {
+                self.exec_listener = self.control.take_fd();
                 let error = self.resume().err();
                 self.reply(id, error);
             }

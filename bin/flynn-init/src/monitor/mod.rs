@@ -18,7 +18,9 @@ mod process;
 mod spool;
 
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -116,6 +118,16 @@ enum Source {
     Listener,
     Daemon,
     Oom,
+}
+
+/// Binds through a descriptor, because the run directory's path may be too long for a socket address.
+fn exec_listener(run_dir: &Path) -> io::Result<OwnedFd> {
+    let directory = std::fs::File::open(run_dir)?;
+    let path = format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), files::EXEC_SOCKET);
+    let listener = UnixListener::bind(&path)?;
+    rustix::fs::chmod(&path, rustix::fs::Mode::RWXU)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener.into())
 }
 
 impl Monitor {
@@ -351,8 +363,10 @@ impl Monitor {
                 return self.report_to(generation, Report::Reply { id, error: None });
             }
         }
+        // A job also starts if a full disk leaves no room for this socket.
+        let listener = matches!(call, ToInit::Resume { .. }).then(|| exec_listener(&self.run_dir).ok()).flatten();
         let call = self.calls.register(generation, call);
-        if init.queue(&call, Vec::new()).and_then(|()| init.flush()).is_err() {
+        if init.queue(&call, listener.into_iter().collect()).and_then(|()| init.flush()).is_err() {
             self.serve_init(); // read the messages that it sent before it disconnected
             self.disconnect_init();
         }

@@ -12,6 +12,8 @@ use super::http::{self, Request, Url};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of a response is searched, in bytes.
 const MAX_BODY_BYTES: usize = 5120;
+/// How the error begins if the app has responded.
+pub(super) const WRONG_ANSWER: &str = "the health check failed:";
 
 pub(super) fn validate(check: &HealthCheck) -> Result<(), String> {
     match check.kind.as_str() {
@@ -23,7 +25,7 @@ pub(super) fn validate(check: &HealthCheck) -> Result<(), String> {
 /// The address to check and the expected response.
 pub(super) enum Target {
     Tcp(Result<SocketAddr, String>),
-    Http { url: Result<Url, String>, host: String, status: u16, content: String },
+    Http { url: Result<Url, String>, path: String, host: String, status: u16, content: String },
 }
 
 impl Target {
@@ -37,6 +39,7 @@ impl Target {
         Self::Http {
             url: Url::parse(&format!("{}://{address}{slash}{}", check.kind, check.path)),
             host: check.host.clone(),
+            path: format!("/{}", check.path.trim_start_matches('/')),
             status,
             content: check.body_match.clone(),
         }
@@ -54,16 +57,16 @@ impl Target {
                 let address = address.as_ref().map_err(String::clone)?;
                 TcpStream::connect(address).await.map(drop).map_err(|err| err.to_string())
             }
-            Self::Http { url, host, status, content } => {
+            Self::Http { url, path, host, status, content } => {
                 let url = url.as_ref().map_err(String::clone)?;
                 let request =
                     Request { host: Some(host.as_str()).filter(|host| !host.is_empty()), ..Request::get(url) };
                 let response = http::send(request, MAX_BODY_BYTES).await?;
                 if response.status != *status {
-                    return Err(format!("healthcheck: expected HTTP status {status}, got {}", response.status));
+                    return Err(format!("{WRONG_ANSWER} {path} answered {} instead of {status}", response.status));
                 }
                 if !contains(&response.body, content.as_bytes()) {
-                    return Err("healthcheck: response did not match expected bytes".into());
+                    return Err(format!("{WRONG_ANSWER} the answer of {path} lacks {content:?}"));
                 }
                 Ok(())
             }

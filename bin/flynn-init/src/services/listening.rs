@@ -25,13 +25,15 @@ impl Diagnosis {
         Self { port, next_check: Instant::now() + STARTUP_GRACE_PERIOD, reported: Vec::new() }
     }
 
-    /// Handles a failed check of a port that has never been up.
-    pub(super) fn observe_failure(&mut self) {
+    /// Handles a failed check of a port that has never been up. `answer` describes a wrong HTTP response.
+    pub(super) fn observe_failure(&mut self, answer: Option<String>) {
         if Instant::now() < self.next_check || self.reported.len() >= MAX_REPORTS {
             return;
         }
         self.next_check = Instant::now() + POLL_INTERVAL;
-        if let Some(advice) = advice(self.port, &listening()).filter(|advice| !self.reported.contains(advice)) {
+        if let Some(advice) =
+            answer.or_else(|| advice(self.port, &listening())).filter(|advice| !self.reported.contains(advice))
+        {
             log::write(Level::Warn, &advice);
             self.reported.push(advice);
         }

@@ -227,7 +227,7 @@ impl HealthChecker {
                     if let Err(reason) = result {
                         log::write(Level::Debug, format_args!("service {:?} failed its check: {reason}", self.name));
                         if !current.was_up() {
-                            diagnosis.observe_failure();
+                            diagnosis.observe_failure(Some(reason).filter(|it| it.starts_with(check::WRONG_ANSWER)));
                         }
                     }
                 }

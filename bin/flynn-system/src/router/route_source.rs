@@ -75,6 +75,7 @@ impl RouteSource {
         let Self::Controller { fixed, key, .. } = self else { return None };
         let (sender, endpoints) = watch::channel(fixed.clone().into_iter().collect());
         if let (None, Some(client)) = (fixed, discovery) {
+            flynn_app_log::forward(client.clone());
             sources.spawn(locate(client.clone(), key.clone(), sender));
         } else {
             // Keep the sender alive as long as it has receivers.
@@ -134,8 +135,9 @@ async fn load_cached(cache: &RouteCache, router: &Router) -> anyhow::Result<bool
         error!(err = &err as &dyn std::error::Error, "cannot read the route cache");
         None
     });
-    let Some(routes) = routes else { return Ok(false) };
+    let Some((routes, policies)) = routes else { return Ok(false) };
     info!(routes = routes.len(), "loaded the cached routes");
+    router.changes().send(Change::Policies(policies)).await.context("load the cached policies")?;
     router.changes().send(Change::Routes(routes)).await.context("load the cached routes")?;
     Ok(true)
 }

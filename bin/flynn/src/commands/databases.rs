@@ -17,11 +17,11 @@ use crate::usage::Arguments;
 
 pub(super) use archived::ARCHIVED_DATABASES;
 
-pub(super) const POSTGRES: &str = "usage: flynn pg psql [--] [<argument>...]
-       flynn pg dump [-q] [-f <file>] [--format <format>]
-       flynn pg restore [-q] [-j <jobs>] [-f <file>]
-       flynn pg info [--json]
-       flynn pg limit <name>=<val>...
+pub(super) const POSTGRES: &str = "usage: flynn pg psql [--resource <name>] [--] [<argument>...]
+       flynn pg dump [--resource <name>] [-q] [-f <file>] [--format <format>]
+       flynn pg restore [--resource <name>] [-q] [-j <jobs>] [-f <file>]
+       flynn pg info [--resource <name>] [--json]
+       flynn pg limit [--resource <name>] <name>=<val>...
 
 Use the PostgreSQL database of an app
 
@@ -36,6 +36,7 @@ Options:
   -f, --file=<file>      instead of standard output or input
   -q, --quiet            without progress
   -j, --jobs=<jobs>      restore with this many parallel connections; what fails is left out
+  --resource=<name>      this database instead of the main one; see `flynn resource`
   --format=<format>      `custom`, which pg_restore reads, or `plain`, which is SQL
   --json                 as JSON
 ";

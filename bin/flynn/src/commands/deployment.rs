@@ -15,12 +15,14 @@ use crate::{deploy, output};
 pub(super) const HELP: &str = "usage: flynn deployment [--json]
        flynn deployment timeout [<timeout>]
        flynn deployment batch-size [<size>]
+       flynn deployment min-uptime [<seconds>]
        flynn deployment cancel [<id>]
 
 List, configure and cancel the deployments of an app
 
 `timeout` is how many seconds a step of a deployment may take, `batch-size` how many jobs the
-strategy in-batches replaces at once. `cancel` rolls back the deployment in progress.
+strategy in-batches replaces at once. `min-uptime` is how long new jobs must stay up before a
+deployment succeeds; 0 turns that off. `cancel` rolls back the deployment in progress.
 
 Options:
   --json  as JSON
@@ -56,6 +58,15 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let seconds =
             text.parse::<i32>().map_err(|err| Failure::new(format!("error parsing timeout {text:?}: {err}")))?;
         controller.update_app(&app.id, &json!({ "deploy_timeout": seconds })).await?;
+        return Ok(());
+    }
+    if command == ["min-uptime"] {
+        let Some(seconds) = arguments.value("<seconds>") else {
+            return output::print_line(&app.min_uptime().as_secs().to_string());
+        };
+        let mut meta = app.meta;
+        meta.insert(app_meta::MIN_UPTIME.to_owned(), seconds.to_owned());
+        controller.set_app_meta(&app.id, &meta).await?;
         return Ok(());
     }
     let mut meta = app.meta;

@@ -130,8 +130,19 @@ async fn change(
             &mut process.ok_or_else(|| Failure::new(format!("process {kind:?} in release {id} not found")))?.env
         }
     };
+    let unset: Vec<_> =
+        variables.iter().filter(|(_, value)| value.is_none() && kind.is_none()).map(|(name, _)| name.clone()).collect();
     apply_changes(env, variables);
     let id = deploy::create(&controller, app, release).await?;
     output::message(&format!("Created release {id}."));
+
+    if !unset.is_empty() {
+        let env = deploy::base(&controller, app).await?.env;
+        for name in unset.iter().filter(|name| env.contains_key(*name)) {
+            output::message(&format!(
+                "{name} now comes from an attached resource. `flynn resource detach` removes it."
+            ));
+        }
+    }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! `flynn export`
 
+mod extras;
+
 use std::fs::File;
 use std::io::Write;
 
@@ -10,11 +12,12 @@ use flynn_types::controller::{App, Release};
 use super::databases::ARCHIVED_DATABASES;
 use crate::blobs::{self, Blobstore};
 use crate::context::Context;
-use crate::deploy;
 use crate::failure::Failure;
 use crate::progress::ProgressIo;
 use crate::target::Target;
 use crate::usage::Arguments;
+use crate::{deploy, output};
+pub(super) use extras::Extras;
 
 pub(super) const HELP: &str = "usage: flynn export [-f <file>] [-q]
 
@@ -45,7 +48,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let archive = Writer::new(target.writer(true)?, &app.name)?;
     let mut export =
         Export { controller: &controller, app: &app, target: &target, archive, quiet: arguments.has("--quiet") };
-    export.run().await?;
+    let extras = Extras::of(&controller, &app.id).await?;
+    export.run(&extras).await?;
+    export.extras(&extras).await?;
     let written = export.archive.finish()?;
     if let Some(file) = target.written()? {
         Archive::open(file)?.check(&written)?;
@@ -63,7 +68,7 @@ struct Export<'a, W: Write> {
 
 impl<W: Write> Export<'_, W> {
     /// Scripts depend on the order of the members.
-    async fn run(&mut self) -> Result<(), Failure> {
+    async fn run(&mut self, extras: &Extras) -> Result<(), Failure> {
         let controller = self.controller;
         let app = self.app;
         self.archive.json("app.json", app)?;
@@ -71,6 +76,10 @@ impl<W: Write> Export<'_, W> {
         let Some(release) = controller.app_release(&app.id).await? else { return Ok(()) };
         let mut exported = release.clone();
         exported.env.remove(EXCLUDED_VARIABLE);
+        // With an earlier client, these would lead the imported app to the databases of this one.
+        for copies in extras.named_resources.iter().map(|attachment| attachment.variables_as(&attachment.name)) {
+            exported.env.retain(|name, value| copies.get(name) != Some(value));
+        }
         self.archive.json("release.json", &exported)?;
         self.image(&release).await?;
         if let Some(formation) = controller.counts(&app.id, &release.id).await? {
@@ -80,6 +89,26 @@ impl<W: Write> Export<'_, W> {
             let (dump, progress) = self.temporary_file()?;
             database.dump(controller, &app.name, &release.env, Box::new(progress)).await?;
             self.archive.file(database.member, &dump)?;
+        }
+        Ok(())
+    }
+
+    async fn extras(&mut self, extras: &Extras) -> Result<(), Failure> {
+        if *extras != Extras::default() {
+            self.archive.json(Extras::MEMBER, extras)?;
+        }
+        for attachment in extras.named_resources.iter().filter(|attachment| !attachment.is_main) {
+            let (name, env) = (&attachment.name, &attachment.resource.env);
+            let Some(database) = ARCHIVED_DATABASES.iter().find(|database| database.is_in(env)) else {
+                output::message(&format!("The archive does not hold the resource {name}."));
+                continue;
+            };
+            let (dump, progress) = self.temporary_file()?;
+            database.dump(self.controller, &self.app.name, env, Box::new(progress)).await?;
+            self.archive.file(&format!("{name}.{}", database.member), &dump)?;
+        }
+        for mount in &extras.volume_mounts {
+            output::message(&format!("The archive does not hold the files in {}: `flynn cp` copies them.", mount.path));
         }
         Ok(())
     }

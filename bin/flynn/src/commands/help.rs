@@ -43,7 +43,7 @@ pub(crate) fn summary(command: &Command) -> &'static str {
 /// Help for the whole program.
 pub(crate) fn program() -> String {
     let listed = ALL.iter().filter(|command| command.listed);
-    let lines = listed.map(|command| format!("  {:<12}{}\n", command.name, summary(command)));
+    let lines = listed.map(|command| format!("  {:<14}{}\n", command.name, summary(command)));
     let commands: String = lines.collect();
     format!("{PROGRAM}\nCommands:\n{commands}\nSee 'flynn help <command>' for more about one of them.\n")
 }

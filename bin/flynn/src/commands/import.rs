@@ -8,12 +8,13 @@ use std::io;
 
 use flynn_archive::Archive;
 use flynn_controller_client::{Client, ClientError};
-use flynn_types::controller::{App, Formation, Release, ResourceReq, release_meta};
+use flynn_types::controller::{App, Formation, Release, ResourceReq, app_meta, release_meta};
 use flynn_types::error::ErrorCode;
 use flynn_types::image::Artifact;
-use flynn_types::router::{Certificate, Route};
+use flynn_types::router::{Certificate, Route, RoutePolicy};
 
 use super::databases::ARCHIVED_DATABASES;
+use super::export::Extras;
 use crate::blobs::{self, Blobstore};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -52,7 +53,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     interrupt::exit_on_interrupt(|| {});
     let name = arguments.value("--name").unwrap_or(&contents.app.name);
-    let request = App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..contents.app.clone() };
+    let mut request =
+        App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..contents.app.clone() };
+    request.meta.remove(app_meta::SERVICE_PREFIX);
     let app = controller.create_app(&request).await?;
     let routes = arguments.has("--routes");
     let import = Import { controller: &controller, archive: &archive, contents: &contents, app: &app, jobs, quiet };
@@ -78,6 +81,7 @@ struct Contents {
     artifacts: Vec<Artifact>,
     formation: Option<Formation>,
     routes: Vec<Route>,
+    extras: Extras,
 }
 
 impl Contents {
@@ -89,6 +93,7 @@ impl Contents {
             artifacts: archive.json("artifacts.json")?.unwrap_or_default(),
             formation: archive.json("formation.json")?,
             routes: archive.json("routes.json")?.unwrap_or_default(),
+            extras: archive.json(Extras::MEMBER)?.unwrap_or_default(),
         };
         if let Some(old) = OLD_IMAGES.iter().find(|name| archive.member(name).is_some()) {
             let text = format!("the archive has its image as {old}, which clusters do not run any more");
@@ -122,10 +127,15 @@ impl Import<'_> {
         let controller = self.controller;
         let app = self.app;
         let mut resources = 0;
+        let extras = &self.contents.extras;
+        self.protect_default_route().await?;
+        for mount in &extras.volume_mounts {
+            controller.put_volume_mount(&app.id, mount).await?;
+        }
         if let Some(mut release) = self.contents.release.clone() {
-            resources = self.databases(&mut release).await?;
+            resources = self.databases(&mut release).await? + self.named_databases().await?;
             release.artifact_ids = self.image(&release).await?;
-            rename::release(&mut release, &self.contents.app.name, &app.name);
+            rename::release(&mut release, self.contents.app.service_prefix(), app.service_prefix());
             let new = Release {
                 id: String::new(),
                 app_id: app.id.clone(),
@@ -142,10 +152,17 @@ impl Import<'_> {
                 controller.put_formation(&formation).await?;
             }
         }
+        for schedule in &extras.schedules {
+            controller.create_schedule(&app.id, schedule).await?;
+        }
+
         // Every new app has a default route.
         let mut routes = 1;
         for route in self.contents.routes.iter().filter(|_| with_routes) {
-            match controller.create_route(&app.id, &self.route(route)).await {
+            match controller
+                .create_route_with_policy(&app.id, &self.route(route), extras.route_policies.get(&route.id))
+                .await
+            {
                 Ok(_) => routes += 1,
                 // Another app has the route, such as the exported one.
                 Err(ClientError::Status { error, .. }) if error.code == ErrorCode::Conflict => {}
@@ -171,6 +188,48 @@ impl Import<'_> {
             provisioned += 1;
         }
         Ok(provisioned)
+    }
+
+    /// Provisions and restores the databases beside the main ones. Returns their number.
+    async fn named_databases(&self) -> Result<usize, Failure> {
+        let (controller, app) = (self.controller, &self.app.name);
+        let mut provisioned = 0;
+        for saved in &self.contents.extras.named_resources {
+            let Some(database) = ARCHIVED_DATABASES.iter().find(|database| database.is_in(&saved.resource.env)) else {
+                continue;
+            };
+            let attached = controller.attachments(app).await?;
+            let attached =
+                attached.ok_or_else(|| Failure::new("the app has named databases: update the cluster first"))?;
+            if let Some(main) =
+                attached.iter().find(|it| saved.is_main && it.is_main && it.provider_name == database.provider)
+            {
+                controller.attach_resource(app, &main.resource, &saved.name, true).await?;
+                continue;
+            }
+
+            let member = format!("{}.{}", saved.name, database.member);
+            let dump = self.archive.member(&member).ok_or_else(|| Failure::new(format!("missing {member}")))?;
+            let resource = controller.add_resource(app, database.provider, &saved.name).await?;
+            database
+                .restore(controller, app, &resource.env, Box::new(ProgressIo::new(dump, self.quiet)), self.jobs)
+                .await?;
+            provisioned += 1;
+        }
+        Ok(provisioned)
+    }
+
+    /// The copy of an app that needs a password must not be open to everybody.
+    async fn protect_default_route(&self) -> Result<(), Failure> {
+        let mut policies = self.contents.extras.route_policies.values();
+        let Some(policy) = policies.find(|it| !it.users.is_empty() || !it.allowed_networks.is_empty()) else {
+            return Ok(());
+        };
+        let policy = RoutePolicy { redirect_to: String::new(), ..policy.clone() };
+        for route in self.controller.app_routes(&self.app.id).await? {
+            self.controller.set_route_policy(&self.app.id, &route.id, &policy).await?;
+        }
+        Ok(())
     }
 
     async fn provision(&self, provider: &str, release: &mut Release) -> Result<(), Failure> {
@@ -225,7 +284,7 @@ impl Import<'_> {
         Route {
             id: String::new(),
             parent_ref: String::new(),
-            service: rename::service(&old.service, &self.contents.app.name, &self.app.name),
+            service: rename::service(&old.service, self.contents.app.service_prefix(), self.app.service_prefix()),
             certificate: old.certificate.as_ref().map(without_id),
             created_at: Default::default(),
             updated_at: Default::default(),

@@ -9,6 +9,7 @@ pub(super) const HELP: &str = "usage: flynn kill <job>...
 
 Stop jobs
 
+A <job> is an id, or a name such as web.1.
 Jobs of a process type are restarted; to have fewer of them, use `flynn scale`.
 ";
 
@@ -23,6 +24,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
                 failed = true;
                 if let Failure::Message { text, .. } = err.into() {
                     output::message(&format!("ERROR: could not kill job {job}: {text}"));
+                }
+                if controller.app_release(app).await.ok().flatten().is_some_and(|it| it.processes.contains_key(job)) {
+                    output::message(&format!(
+                        "{job} is a process type: use `flynn kill {job}.1` or `flynn restart {job}`."
+                    ));
                 }
             }
         }

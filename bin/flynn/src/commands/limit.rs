@@ -1,7 +1,7 @@
 //! `flynn limit`
 
 use flynn_types::controller::Release;
-use flynn_types::resource::{InvalidResource, Resource, ResourceType, Resources, format_value, parse_value};
+use flynn_types::resource::{InvalidResource, Resource, ResourceType, Resources, SHM_SIZE, format_value, parse_value};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -15,7 +15,8 @@ pub(super) const HELP: &str = "usage: flynn limit [-t <proc>] [--json]
 Show and change the resource limits of an app
 
 memory and temp_disk are sizes (512MB, 2G), cpu is in thousandths of a core, max_fd is a
-number of open files. Changes make a new release and deploy it.
+number of open files. shm is the size of /dev/shm, whose files count as memory.
+Changes make a new release and deploy it.
 
 Options:
   -t, --process-type=<proc>  of this process type only
@@ -30,8 +31,14 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     if arguments.command() == ["set"] {
         let kind = arguments.value("<proc>").unwrap_or_default();
-        let limits = parse(&arguments.values("<var>=<val>"))?;
-        let release = with_limits(deploy::base(&controller, app).await?, kind, &limits);
+        let (shm, others): (Vec<_>, Vec<_>) =
+            arguments.values("<var>=<val>").into_iter().partition(|word| word.starts_with("shm="));
+        let limits = parse(&others)?;
+        let mut release = with_limits(deploy::base(&controller, app).await?, kind, &limits);
+        for size in shm.iter().filter_map(|word| word.strip_prefix("shm=")) {
+            parse_value(ResourceType::Memory, size)?;
+            release.processes.entry(kind.to_owned()).or_default().env.insert(SHM_SIZE.to_owned(), size.to_owned());
+        }
         let id = deploy::create(&controller, app, release).await?;
         return output::print_line(&format!("Created release {id}"));
     }
@@ -50,6 +57,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     for (kind, process) in processes {
         let mut cells: Vec<_> =
             process.resources.0.iter().filter_map(|(kind, resource)| format_limit(*kind, resource)).collect();
+        cells.extend(process.env.get(SHM_SIZE).map(|size| format!("shm={size}")));
         cells.sort();
         table.row(std::iter::once(format!("{kind}:")).chain(cells).map(Cell::from));
     }
@@ -84,7 +92,7 @@ pub(super) fn defaults() -> Resources {
 }
 
 fn with_limits(mut release: Release, kind: &str, limits: &[(ResourceType, i64)]) -> Release {
-    if !release.processes.contains_key(kind) && kind != BUILDER {
+    if !release.processes.contains_key(kind) && ![BUILDER, "cron"].contains(&kind) {
         output::message(&format!("Warning: {kind:?} is not an existing process type, setting anyway"));
     }
     let process = release.processes.entry(kind.to_owned()).or_default();

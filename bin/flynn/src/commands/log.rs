@@ -23,11 +23,12 @@ pub(super) const HELP: &str = "usage: flynn log [-f] [-j <id>] [-n <lines>] [-r]
 
 Show the logs of an app
 
-A terminal shows times and jobs in short; `flynn ps` has the whole ids.
+A terminal shows times and jobs in short; `flynn ps` has the whole ids. The platform's own lines,
+about deployments, jobs and the router, are left out with -j, -r and -t.
 
 Options:
   -f, --follow               stream new lines, and reconnect if necessary
-  -j, --job=<id>             of this job only
+  -j, --job=<id>             of this job only: an id, or a name such as web.1
   -n, --number=<lines>       only this many of the last lines
   -r, --raw-output           without time and job
   -s, --split-stderr         errors of jobs on standard error
@@ -37,7 +38,7 @@ Options:
 
 /// The cluster retains at most this many lines per app.
 const MAX_RETAINED_LINES: usize = 10_000;
-/// Source of messages that are about the log itself.
+/// Source and stream of the platform's own lines.
 const PLATFORM: &str = "flynn";
 
 #[derive(Debug, Default, Deserialize)]
@@ -78,13 +79,23 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if arguments.has("--init") {
         streams.push("init");
     }
+    if !["--raw-output", "--job", "--process-type"].iter().any(|option| arguments.has(option)) {
+        streams.push(PLATFORM);
+    }
+    let (controller, app) = (context.controller().await?, context.app()?);
     let mut filter = vec![("stream_types", streams.join(","))];
-    filter.extend(arguments.value("--job").map(|job| ("job_id", job.to_owned())));
+    match arguments.value("--job") {
+        Some(name) if name.rsplit_once('.').is_some_and(|(_, number)| number.parse::<u32>().is_ok()) => {
+            let job = controller.find_job(app, name).await?.filter(|job| !job.id.is_empty());
+            filter.push(("job_id", job.ok_or_else(|| Failure::new(format!("{app} has no job {name}")))?.id));
+        }
+        id => filter.extend(id.map(|id| ("job_id", id.to_owned()))),
+    }
     // An empty type is sent too: it selects one-off jobs.
     filter.extend(arguments.value("--process-type").map(|kind| ("process_type", kind.to_owned())));
     let reader = LogReader {
-        controller: context.controller().await?,
-        app: context.app()?,
+        controller,
+        app,
         filter,
         follow: arguments.has("--follow"),
         raw: arguments.has("--raw-output"),
@@ -190,7 +201,7 @@ impl LogReader<'_> {
         match message.stream.as_str() {
             "stderr" if self.split => printer.print(&line, true),
             "init" => printer.print(&line, true),
-            "stdout" | "stderr" => printer.print(&line, false),
+            "stdout" | "stderr" | PLATFORM => printer.print(&line, false),
             _ => Ok(()),
         }
     }

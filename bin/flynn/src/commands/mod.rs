@@ -4,12 +4,15 @@ mod apps;
 mod build;
 mod cluster;
 mod completion;
+mod cp;
 mod create;
+mod cron;
 mod databases;
 mod delete;
 mod deployment;
 mod docker;
 mod env;
+mod exec;
 mod export;
 mod git_credentials;
 pub(crate) mod help;
@@ -21,16 +24,21 @@ mod limit;
 mod link;
 mod log;
 mod login;
+mod maintenance;
 mod meta;
 mod open;
+mod port_forward;
 mod provider;
 mod ps;
 mod release;
 mod remote;
+mod rename;
 mod resource;
+mod restart;
 mod route;
 mod run;
 mod scale;
+mod top;
 mod update;
 mod version;
 mod volume;
@@ -77,18 +85,26 @@ pub(crate) const ALL: &[Command] = &[
     command!("login", login),
     command!("create", create),
     command!("delete", delete),
+    command!("rename", rename),
     command!("apps", apps),
     command!("info", info),
     command!("open", open),
     command!("ps", ps),
+    command!("top", top),
+    command!("restart", restart),
     command!("kill", kill),
     command!("log", log),
     command!("scale", scale),
     command!("run", run::HELP, run::run, Order::OptionsFirst, true),
+    command!("exec", exec::HELP, exec::run, Order::OptionsFirst, true),
+    command!("cp", cp),
+    command!("port-forward", port_forward),
+    command!("cron", cron),
     command!("env", env),
     command!("limit", limit),
     command!("meta", meta),
     command!("route", route),
+    command!("maintenance", maintenance),
     command!("link", link),
     command!("unlink", link::UNLINK_HELP, link::unlink, Order::Anywhere, true),
     command!("pg", databases::POSTGRES, databases::postgres, Order::Anywhere, true),
@@ -113,31 +129,15 @@ pub(crate) const ALL: &[Command] = &[
     command!("git-credentials", git_credentials::HELP, git_credentials::run, Order::Anywhere, false),
 ];
 
-/// Commands of other platforms and their equivalents.
-const FOREIGN_COMMANDS: &[(&str, &str)] = &[
-    ("addons", "flynn resource"),
-    ("config", "flynn env"),
-    ("console", "flynn run sh"),
-    ("deploy", "git push flynn main"),
-    ("destroy", "flynn delete"),
-    ("domains", "flynn route"),
-    ("exec", "flynn run"),
-    ("push", "git push flynn main"),
-    ("restart", "flynn kill JOB"),
-    ("rollback", "flynn release rollback"),
-    ("ssh", "flynn run sh"),
-    ("status", "flynn ps"),
-];
-
 /// Returns the command with this name.
 pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
     if let Some(command) = ALL.iter().find(|command| command.name == name) {
         return Ok(command);
     }
-    let unknown = Failure::new(format!("{name} is not a flynn command. See 'flynn help'"));
-    if let Some((_, ours)) = FOREIGN_COMMANDS.iter().find(|(theirs, _)| *theirs == name) {
-        return Err(unknown.hint(format!("here that is `{ours}`")));
+    if let Some(ours) = crate::spellings::counterpart(name) {
+        return Err(Failure::new(format!("{name} is not a flynn command. See 'flynn help'\nHere that is `{ours}`.")));
     }
+    let unknown = Failure::new(format!("{name} is not a flynn command. See 'flynn help'"));
     let listed = ALL.iter().filter(|command| command.listed).map(|command| command.name);
     Err(match crate::suggest::closest(name, listed) {
         Some(close) => unknown.hint(format!("did you mean `flynn {close}`?")),
@@ -148,6 +148,7 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spellings::Line;
     use crate::usage::{ParseError, Usage};
 
     /// Whether the program accepts these words. With `mentioned`, trailing arguments may be missing.
@@ -159,8 +160,8 @@ mod tests {
                 return is_prefix || rejected == ParseError::Help;
             }
         };
-        let Ok(command) = find(program.value("<command>").unwrap_or("help")) else { return false };
-        let words: Vec<_> = program.values("<args>").into_iter().map(str::to_owned).collect();
+        let name = program.value("<command>").unwrap_or("help");
+        let Ok(Line { command, words, .. }) = Line::read(name, &program.values("<args>")) else { return false };
         let usage = Usage::of(command.name, command.help);
         match usage.read(&words, command.order) {
             Ok(_) | Err(ParseError::Help) => true,
@@ -202,8 +203,8 @@ mod tests {
         let mut typed = std::collections::BTreeSet::new();
         for words in shown.flat_map(|shown| flynn_documents::calls("flynn", &shown.command)) {
             let program = help::program_usage().read(&words, Order::OptionsFirst).expect("a command line");
-            let command = find(program.value("<command>").unwrap_or_default()).expect("a command");
-            let words: Vec<_> = program.values("<args>").into_iter().map(str::to_owned).collect();
+            let name = program.value("<command>").unwrap_or_default();
+            let Line { command, words, .. } = Line::read(name, &program.values("<args>")).expect("a command");
             let read = Usage::of(command.name, command.help).read(&words, command.order).expect(command.name);
             typed.insert((command.name, read.command().join(" ")));
         }

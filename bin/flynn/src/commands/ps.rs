@@ -10,7 +10,7 @@ use crate::output::{self, Style};
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 
-pub(super) const HELP: &str = "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]
+pub(super) const HELP: &str = "usage: flynn ps [-a] [-c] [-q] [-w] [-t <type>] [--json]
 
 List the jobs of an app, oldest first, with the reason for those that do not run
 
@@ -18,6 +18,7 @@ Options:
   -a, --all          also those that have ended or do not run yet
   -c, --command      show what they run
   -q, --quiet        only their ids
+  -w, --wide         with short names such as web.1, as on a terminal
   -t, --type=<type>  only jobs of this process type; `run` for one-off jobs
   --json             as JSON
 ";
@@ -88,7 +89,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let with_command = arguments.has("--command");
     let with_reason = reasons.iter().any(Option::is_some);
     // Extra columns come last, because scripts depend on the positions of the others.
-    let more = [("COMMAND", with_command), ("REASON", with_reason)];
+    let with_name = output::is_wide(arguments);
+    let more = [("NAME", with_name), ("COMMAND", with_command), ("REASON", with_reason)];
     let more = more.into_iter().filter(|(_, is_shown)| *is_shown).map(|(name, _)| name);
     let mut table = Table::with_header(["ID", "TYPE", "STATE", "CREATED", "RELEASE"].into_iter().chain(more));
     let now = Utc::now();
@@ -103,7 +105,13 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ];
         let command = with_command.then(|| job.args.join(" ").into());
         let reason = with_reason.then(|| reason.unwrap_or_default().into());
-        table.row(cells.into_iter().chain(command).chain(reason));
+        table.row(
+            cells
+                .into_iter()
+                .chain(with_name.then(|| job.name().unwrap_or_default().into()))
+                .chain(command)
+                .chain(reason),
+        );
     }
     table.print()
 }

@@ -1,5 +1,6 @@
 //! `flynn release`
 
+mod history;
 mod merge;
 
 use chrono::Utc;
@@ -16,8 +17,9 @@ use crate::failure::Failure;
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
+pub(super) use history::resolve;
 
-pub(super) const HELP: &str = "usage: flynn release [-q] [--json]
+pub(super) const HELP: &str = "usage: flynn release [-q] [-w] [--json]
        flynn release show [--json] [<id>]
        flynn release add [-f <file>] <image>
        flynn release update <file> [<id>] [--clean]
@@ -29,11 +31,13 @@ Show and change the releases of an app
 A release is an image with its environment and process types; it never changes. `add` makes a new
 one of another <image>, a file with its artifact as JSON, and `update` one of the current one and
 a <file> with the differences as JSON; both deploy it.
-`rollback` deploys an older one, by default the one before the current one.
+`rollback` deploys an older one, by default the last one that served before the current one.
+An <id> may also be a number of the history, such as v12.
 
 Options:
   -f, --file=<file>  environment and process types as JSON, on top of what the app has
   -q, --quiet        only ids
+  -w, --wide         the history with numbers and descriptions, as on a terminal
   -y, --yes          skip the confirmation prompt
   --clean            keep only the image, and take all else from the file
   --json             as JSON
@@ -42,7 +46,8 @@ Options:
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
-    let id = arguments.value("<id>");
+    let id = resolve(&controller, app, arguments.value("<id>")).await?;
+    let id = id.as_deref();
     match arguments.command()[..] {
         ["show"] => show(&controller, &find_release(&controller, app, id).await?, arguments.has("--json")).await,
         ["add"] => {
@@ -61,7 +66,15 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         }
         ["delete"] => delete(&controller, app, &ReleaseId::new(id.unwrap_or_default()), arguments.has("--yes")).await,
         ["rollback"] => roll_back(&controller, app, id, arguments.has("--yes")).await,
-        _ => list(&controller.releases(app).await?, arguments),
+        _ => {
+            let is_plain = arguments.has("--quiet")
+                || (arguments.has("--json") && !arguments.has("--wide"))
+                || !output::is_wide(arguments);
+            match if is_plain { None } else { controller.history(app).await? } {
+                Some(entries) => history::print(&entries, arguments.has("--json")),
+                None => list(&controller.releases(app).await?, arguments),
+            }
+        }
     }
 }
 
@@ -162,7 +175,13 @@ async fn roll_back(controller: &Client, app: &str, id: Option<&str>, assume_yes:
     let id = match id {
         Some(id) if id == current => return Err(Failure::new("Release id given is the current release.")),
         Some(id) => id.to_owned(),
-        None => previous_release(&releases, &current)
+        None => controller
+            .history(app)
+            .await?
+            .map_or_else(
+                || previous_release(&releases, &current),
+                |entries| history::last_served(&entries, &releases, &current),
+            )
             .ok_or_else(|| Failure::new("Not enough releases to perform a rollback."))?,
     };
     if !assume_yes && !prompt::confirm(&format!("Are you sure you want to rollback to release {id:?}?"))? {
@@ -174,7 +193,7 @@ async fn roll_back(controller: &Client, app: &str, id: Option<&str>, assume_yes:
     Ok(())
 }
 
-/// The release that came before the current one. Releases are listed newest first.
+/// For a cluster without a history. Releases are listed newest first.
 fn previous_release(releases: &[Release], current: &str) -> Option<String> {
     let at = releases.iter().position(|release| release.id == current)?;
     releases.get(at + 1).map(|release| release.id.clone())

@@ -1,89 +1,280 @@
 //! `flynn resource`
 
-use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 
 use flynn_controller_client::Client;
-use flynn_types::controller::{Resource, ResourceReq};
+use flynn_types::controller::{Resource, ResourceAttachment};
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
-use crate::{deploy, output};
+use crate::{deploy, output, prompt};
 
-pub(super) const HELP: &str = "usage: flynn resource [--json]
-       flynn resource add <provider>
-       flynn resource remove <provider> [<resource>]
+pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
+       flynn resource add <provider> [--as <name>]
+       flynn resource attach <resource> [--as <name>]
+       flynn resource detach <resource>
+       flynn resource promote <resource>
+       flynn resource remove [-y] <provider> [<resource>]
 
 Show, add and remove databases and other resources of an app
 
-`flynn resource add postgres` provisions a database and adds it to the app's environment.
-Removing a database deletes its data.
+`flynn resource add postgres` provisions a database. The app has its variables in every release.
+The first one is the main one, with DATABASE_URL. Others have a name before their variables,
+until `promote` makes them the main one.
+
+A <resource> is an id, a name, or a provider for its main resource. `attach` shares a resource of
+another app: APP, APP/NAME or an id. `detach` keeps the data, and `remove` deletes the data.
 
 Options:
-  --json  as JSON
+  --as=<name>  the prefix of its variables, as in ANALYTICS_DATABASE_URL
+  -y, --yes    skip the confirmation prompt
+  -w, --wide   all columns, as on a terminal
+  --json       as JSON
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
     let provider = arguments.value("<provider>").unwrap_or_default();
+    let reference = arguments.value("<resource>");
+    let name = arguments.value("--as").unwrap_or_default();
     match arguments.command()[..] {
-        ["add"] => add(&controller, app, provider).await,
-        ["remove"] => remove(&controller, app, provider, arguments.value("<resource>")).await,
-        _ => list(&controller, controller.resources(app).await?, arguments.has("--json")).await,
+        ["add"] => add(&controller, app, provider, name).await,
+        ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
+        ["detach"] => {
+            let attachment = find(&controller, app, reference.unwrap_or_default()).await?;
+            let release = detach(&controller, app, &attachment).await?;
+            let id = &attachment.resource.id;
+            output::message(&format!(
+                "Created release {release}. The data stays: `flynn resource attach {id}` brings it back."
+            ));
+            Ok(())
+        }
+        ["promote"] => promote(&controller, app, reference.unwrap_or_default()).await,
+        ["remove"] => remove(&controller, app, provider, reference, arguments.has("--yes")).await,
+        _ => list(&controller, app, arguments).await,
     }
 }
 
-async fn list(controller: &Client, resources: Vec<Resource>, as_json: bool) -> Result<(), Failure> {
-    if as_json {
-        return output::print_json(&resources);
-    }
+/// Returns the app's resources, newest first. Those of an older cluster have no name and no role.
+async fn all(controller: &Client, app: &str) -> Result<Vec<ResourceAttachment>, Failure> {
+    let attachments = controller.attachments(app).await?.unwrap_or_default();
     let providers = controller.providers().await?;
-    let names: BTreeMap<_, _> = providers.into_iter().map(|provider| (provider.id, provider.name)).collect();
-    let mut table = Table::with_header(["ID", "Provider ID", "Provider Name"]);
-    for resource in resources {
-        let name = names.get(&resource.provider_id).cloned().unwrap_or_default();
-        table.row([resource.id, resource.provider_id, name].map(Cell::from));
+    let mut all = Vec::new();
+    for resource in controller.resources(app).await? {
+        let known = attachments.iter().find(|it| it.resource.id == resource.id).cloned().unwrap_or_default();
+        let provider = providers.iter().find(|provider| provider.id == resource.provider_id);
+        all.push(ResourceAttachment {
+            provider_name: provider.map(|it| it.name.clone()).unwrap_or_default(),
+            resource,
+            ..known
+        });
+    }
+    Ok(all)
+}
+
+async fn attachments(controller: &Client, app: &str) -> Result<Vec<ResourceAttachment>, Failure> {
+    match controller.attachments(app).await? {
+        Some(attachments) => Ok(attachments),
+        None if controller.app(app).await?.is_none() => Err(Failure::not_found(format!("there is no app {app}"))),
+        None => Err(Failure::new("this cluster cannot name or share resources: update it")),
+    }
+}
+
+fn is_called(attachment: &ResourceAttachment, reference: &str) -> bool {
+    attachment.resource.id == reference
+        || attachment.name.eq_ignore_ascii_case(reference)
+        || (attachment.is_main && attachment.provider_name == reference)
+}
+
+fn label(attachment: &ResourceAttachment) -> &str {
+    if attachment.name.is_empty() { &attachment.provider_name } else { &attachment.name }
+}
+
+pub(super) async fn find(controller: &Client, app: &str, reference: &str) -> Result<ResourceAttachment, Failure> {
+    let all = attachments(controller, app).await?;
+    all.iter().find(|it| is_called(it, reference)).cloned().ok_or_else(|| {
+        let names =
+            if all.is_empty() { "none".to_owned() } else { all.iter().map(label).collect::<Vec<_>>().join(", ") };
+        Failure::new(format!("{app} has no resource {reference}: it has {names}"))
+    })
+}
+
+async fn list(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.has("--json") {
+        return output::print_json(&controller.resources(app).await?);
+    }
+    let shown = if output::is_wide(arguments) { 5 } else { 3 };
+    let mut table = Table::with_header(["ID", "Provider ID", "Provider Name", "Name", "Main"].into_iter().take(shown));
+    for ResourceAttachment { resource, provider_name, name, is_main } in all(controller, app).await? {
+        let cells = [resource.id, resource.provider_id, provider_name, name, is_main.to_string()];
+        table.row(cells.into_iter().take(shown).map(Cell::from));
     }
     table.print()
 }
 
-async fn add(controller: &Client, app: &str, provider: &str) -> Result<(), Failure> {
-    let request = ResourceReq { apps: vec![app.to_owned()], config: None };
-    let resource = controller.create_resource(provider, &request).await.map_err(|err| {
-        let missing = err.is_not_found();
-        let failure = Failure::from(err);
-        if missing { failure.hint("`flynn provider` lists what the cluster can make") } else { failure }
-    })?;
-    let mut release = deploy::base(controller, app).await?;
-    release.env.extend(resource.env);
-    let release = deploy::create(controller, app, release).await?;
+async fn check_provider(controller: &Client, provider: &str) -> Result<String, Failure> {
+    let providers = controller.providers().await?;
+    if let Some(found) = providers.iter().find(|it| it.name == provider || it.id == provider) {
+        return Ok(found.id.clone());
+    }
+    let names = providers.into_iter().map(|it| it.name).reduce(|all, name| format!("{all}, {name}"));
+    Err(Failure::new(format!(
+        "there is no provider {provider}: this cluster has {}",
+        names.as_deref().unwrap_or("none")
+    )))
+}
+
+/// Whether the controller adds the variables of the app's resources to its releases. Otherwise the client does.
+async fn is_managed(controller: &Client, app: &str) -> Result<bool, Failure> {
+    Ok(controller.attachments(app).await?.is_some() && controller.app(app).await?.is_some_and(|app| !app.is_system()))
+}
+
+async fn add(controller: &Client, app: &str, provider: &str, name: &str) -> Result<(), Failure> {
+    check_provider(controller, provider).await?;
+    if !name.is_empty() {
+        attachments(controller, app).await?;
+    }
+    let resource = controller.add_resource(app, provider, name).await?;
+    let release = deploy_attachment(controller, app, &resource).await?;
     output::message(&format!("Created resource {} and release {release}.", resource.id));
+    explain(controller, app, &resource).await
+}
+
+async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> Result<(), Failure> {
+    attachments(controller, app).await?;
+    let by_id = controller.all_resources().await?.into_iter().find(|resource| resource.id == reference);
+    let resource = match (by_id, reference.split_once('/')) {
+        (Some(resource), _) => resource,
+        (None, Some((owner, name))) => find(controller, owner, name).await?.resource,
+        (None, None) => {
+            let mut mains = attachments(controller, reference).await?.into_iter().filter(|it| it.is_main);
+            let only = mains.next().filter(|_| mains.next().is_none());
+            only.ok_or_else(|| Failure::new(format!("name one resource of {reference}, as in {reference}/postgres")))?
+                .resource
+        }
+    };
+
+    controller.attach_resource(app, &resource, name, false).await?;
+    let release = deploy_attachment(controller, app, &resource).await?;
+    output::message(&format!("Attached resource {}, created release {release}.", resource.id));
+    explain(controller, app, &resource).await
+}
+
+/// The release gets its own copy of the variables, which an older controller needs.
+async fn deploy_attachment(controller: &Client, app: &str, resource: &Resource) -> Result<String, Failure> {
+    let attachment =
+        all(controller, app).await?.into_iter().find(|it| it.resource.id == resource.id).unwrap_or_default();
+    let mut release = deploy::base(controller, app).await?;
+    if release.id.is_empty() || !is_managed(controller, app).await? {
+        release.env.extend(if attachment.name.is_empty() { resource.env.clone() } else { attachment.variables() });
+    }
+    Ok(deploy::create_described(controller, app, release, &format!("Attach {}", label(&attachment))).await?.to_string())
+}
+
+/// Says so if the app does not get the resource under the usual variables.
+async fn explain(controller: &Client, app: &str, resource: &Resource) -> Result<(), Failure> {
+    let attachments = controller.attachments(app).await?.unwrap_or_default();
+    let Some(attachment) = attachments.iter().find(|it| it.resource.id == resource.id) else { return Ok(()) };
+    if !attachment.is_main {
+        let name = &attachment.name;
+        output::message(&format!(
+            "Its variables begin with {name}_. `flynn resource promote {name}` makes it the main one."
+        ));
+    }
+
+    let env = deploy::base(controller, app).await?.env;
+    for (name, _) in attachment.variables().iter().filter(|(name, value)| env.get(*name) != Some(value)) {
+        output::message(&format!(
+            "{name} keeps the value that you have set. `flynn env unset {name}` switches to the resource."
+        ));
+    }
     Ok(())
 }
 
-/// Deploys a release without the resource first, so that no job loses a database that it still uses.
-async fn remove(controller: &Client, app: &str, provider: &str, id: Option<&str>) -> Result<(), Failure> {
-    let found = controller.provider(provider).await?;
-    let found = found.ok_or_else(|| Failure::new("controller: resource not found"))?;
-    let resources = controller.resources(app).await?;
-    let mut matching = resources
-        .into_iter()
-        .filter(|resource| resource.provider_id == found.id && id.is_none_or(|id| id == resource.id));
-    let resource = match (matching.next(), matching.next(), id) {
-        (Some(only), None, _) => only,
-        (None, _, Some(_)) => return Err(Failure::new("controller: resource not found")),
+async fn promote(controller: &Client, app: &str, reference: &str) -> Result<(), Failure> {
+    let new = find(controller, app, reference).await?;
+    let previous =
+        attachments(controller, app).await?.into_iter().find(|it| it.is_main && it.provider_name == new.provider_name);
+    controller.attach_resource(app, &new.resource, "", true).await?;
+    let deployed = deploy::redeploy(controller, app, &format!("Promote {}", label(&new))).await;
+
+    if let Some(previous) = previous.filter(|previous| previous.resource.id != new.resource.id) {
+        if deployed.is_err() {
+            // The old jobs keep running, and must not switch databases with their next restart.
+            controller.attach_resource(app, &previous.resource, "", true).await?;
+        } else {
+            let name = find(controller, app, &previous.resource.id).await?.name;
+            output::message(&format!("The previous main resource stays attached as {name}."));
+        }
+    }
+    output::message(&format!("Promoted {}, created release {}.", label(&new), deployed?));
+    explain(controller, app, &new.resource).await
+}
+
+/// Deploys a release without the resource. If that release does not start, the resource stays attached.
+async fn detach(controller: &Client, app: &str, attachment: &ResourceAttachment) -> Result<String, Failure> {
+    let (resource, description) = (&attachment.resource, format!("Detach {}", label(attachment)));
+    if !is_managed(controller, app).await? {
+        let mut release = deploy::base(controller, app).await?;
+        // Keep the variables that the user has changed since.
+        release.env.retain(|name, value| resource.env.get(name) != Some(value));
+        let release = deploy::create_described(controller, app, release, &description).await?;
+        controller.detach_resource(app, resource).await?;
+        return Ok(release.to_string());
+    }
+
+    controller.detach_resource(app, resource).await?;
+    let deployed = deploy::redeploy(controller, app, &description).await;
+    if deployed.is_err() {
+        controller.attach_resource(app, resource, &attachment.name, attachment.is_main).await?;
+    }
+    Ok(deployed?.to_string())
+}
+
+async fn remove(
+    controller: &Client,
+    app: &str,
+    provider: &str,
+    reference: Option<&str>,
+    assume_yes: bool,
+) -> Result<(), Failure> {
+    let provider_id = check_provider(controller, provider).await?;
+    let mut matching = all(controller, app).await?;
+    matching.retain(|it| {
+        it.resource.provider_id == provider_id && reference.is_none_or(|reference| is_called(it, reference))
+    });
+    let attachment = match &matching[..] {
+        [only] => only,
+        [] => return Err(Failure::not_found(format!("{app} has no resource {}", reference.unwrap_or(provider)))),
         _ => {
             let text = format!("App has more than one resource for {provider}, specify resource ID");
             return Err(Failure::new(text).hint("`flynn resource` lists those that the app has"));
         }
     };
-    let mut release = deploy::base(controller, app).await?;
-    // Keep the variables that the user has changed since.
-    release.env.retain(|name, value| resource.env.get(name) != Some(value));
-    let release = deploy::create(controller, app, release).await?;
-    controller.delete_resource(&resource.provider_id, &resource.id).await?;
-    output::message(&format!("Deleted resource {}, created release {release}.", resource.id));
+
+    let Resource { id, apps, .. } = &attachment.resource;
+    for user in apps {
+        if let Some(other) = controller.app(user).await?.filter(|other| other.name != app && other.id != app) {
+            let name = other.name;
+            return Err(Failure::new(format!(
+                "{name} also uses this resource: run `flynn -a {name} resource detach {id}` first"
+            )));
+        }
+    }
+    // Scripts have always called this command without an option.
+    let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    if has_terminal
+        && !assume_yes
+        && !prompt::confirm(&format!("Delete {} of {app} with all of its data?", label(attachment)))?
+    {
+        return Ok(());
+    }
+
+    let release = detach(controller, app, attachment).await?;
+    controller.delete_resource(&provider_id, id).await?;
+    output::message(&format!("Deleted resource {id}, created release {release}."));
     Ok(())
 }

@@ -2,11 +2,12 @@
 
 pub(super) mod certificate;
 mod domain;
+mod options;
 
 use std::io::IsTerminal as _;
 
 use flynn_controller_client::Client;
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::{Route, RouteKind, RoutePolicy};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -18,11 +19,22 @@ use crate::usage::Arguments;
 pub(super) const HELP: &str = "usage: flynn route [--json]
        flynn route add http [-s <service>] [-p <port>] [-c <tls-cert>] [-k <tls-key>]
          [--certificate <file>] [--key <file>] [--auto-tls] [--sticky] [--leader] [--no-leader]
-         [--no-drain-backends] [--disable-keep-alives] <domain>
+         [--no-drain-backends] [--disable-keep-alives]
+         [--https-redirect] [--hsts <age>] [--max-body <size>] [--backend-protocol <name>]
+         [--maintenance] [--redirect-to <url>] [--basic-auth <users>] [--allow <networks>]
+         [--compress] <domain>
        flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]
+         [--proxy-protocol <version>]
        flynn route update <id> [-s <service>] [-c <tls-cert>] [-k <tls-key>]
          [--certificate <file>] [--key <file>] [--auto-tls] [--no-auto-tls] [--sticky] [--no-sticky]
          [--leader] [--no-leader] [--disable-keep-alives] [--enable-keep-alives]
+         [--https-redirect] [--hsts <age>] [--max-body <size>] [--backend-protocol <name>]
+         [--maintenance] [--redirect-to <url>] [--basic-auth <users>] [--allow <networks>]
+         [--compress] [--no-https-redirect] [--no-maintenance] [--no-compress]
+         [--proxy-protocol <version>] [-p <port>] [--path <path>]
+       flynn route show <id>
+       flynn route log on
+       flynn route log off
        flynn route remove <id>
 
 Show and change how an app is reached from outside
@@ -30,6 +42,8 @@ Show and change how an app is reached from outside
 A <domain> may end with a path: `example.com/docs/`. Instead of its <id>, a route may be named by
 its domain and path, too. Certificate and key are files in PEM,
 or `-` to read both from standard input.
+`log on` adds a line for each request to the app's log.
+The value `none` turns an option off.
 
 Options:
   -s, --service=<service>  service that gets the requests, `<app>-web` by default
@@ -47,6 +61,20 @@ Options:
   --no-drain-backends      do not wait for open requests when a job ends
   --disable-keep-alives    a new connection to the job for each request
   --enable-keep-alives     connections are used again
+  --https-redirect         redirect HTTP to HTTPS
+  --no-https-redirect      serve HTTP too
+  --hsts=<age>             seconds for which browsers use only HTTPS: 31536000,subdomains,preload
+  --max-body=<size>        refuse larger uploads, such as 100MB
+  --backend-protocol=<name>   http1, or h2c for gRPC
+  --proxy-protocol=<version>  v1 or v2: tell the job the address of a TCP client
+  --path=<path>            move the route to another path of its domain
+  --maintenance            answer with a maintenance page
+  --no-maintenance         end the maintenance
+  --redirect-to=<url>      redirect to this domain or URL, keeping path and query
+  --basic-auth=<users>     ask for a password: NAME:PASSWORD, or NAME,NAME to type theirs
+  --allow=<networks>       refuse other clients: 192.0.2.7,10.0.0.0/8
+  --compress               compress text responses with gzip
+  --no-compress            leave responses as they are
   --json                   as JSON
 ";
 
@@ -68,6 +96,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["add", "http"] => add_http(context, arguments).await,
         ["add", "tcp"] => add_tcp(context, arguments).await,
         ["update"] => update(context, arguments).await,
+        ["show"] => show(context, arguments.value("<id>").unwrap_or_default()).await,
+        ["log", state] => log_requests(context, state == "on").await,
         ["remove"] => remove(context, arguments.value("<id>").unwrap_or_default()).await,
         _ => list(context, arguments.has("--json")).await,
     }
@@ -160,7 +190,7 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
         Some(at) => address.split_at(at),
         None => (address, ""),
     };
-    let route = Route {
+    let mut route = Route {
         kind: RouteKind::Http,
         service: service(&controller, app, arguments).await?,
         port: port(arguments)?,
@@ -174,8 +204,13 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
         managed_certificate_domain: if auto { domain.to_owned() } else { String::new() },
         ..Route::default()
     };
+    options::apply(arguments, &mut route)?;
     let drains = json!(!arguments.has("--no-drain-backends"));
-    let created = controller.create_route(app, &request_body(&route, &[("drain_backends", drains)])?).await?;
+    let log_requests = controller.app_route_policies(app).await?.values().any(|policy| policy.log_requests);
+    let policy = options::policy(arguments, RoutePolicy { log_requests, ..RoutePolicy::default() })?;
+    let created = controller
+        .create_route_with_policy(app, &request_body(&route, &[("drain_backends", drains)])?, Some(&policy))
+        .await?;
     output::print_line(&format!("http/{}", created.id))
 }
 
@@ -190,13 +225,14 @@ async fn require_acme(controller: &Client) -> Result<(), Failure> {
 async fn add_tcp(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
-    let route = Route {
+    let mut route = Route {
         kind: RouteKind::Tcp,
         service: service(&controller, app, arguments).await?,
         port: port(arguments)?,
         leader: arguments.has("--leader"),
         ..Route::default()
     };
+    options::apply(arguments, &mut route)?;
     let drains = json!(!arguments.has("--no-drain-backends"));
     let created = controller.create_route(app, &request_body(&route, &[("drain_backends", drains)])?).await?;
     print_tcp(&created)
@@ -229,7 +265,7 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
     let app = context.app()?;
     let controller = context.controller().await?;
     let (kind, id) = reference(&controller, app, arguments.value("<id>").unwrap_or_default()).await?;
-    if kind == "tcp" && arguments.value("--service").is_none() {
+    if kind == "tcp" && !["--service", "--proxy-protocol", "--port"].iter().any(|option| arguments.has(option)) {
         return Err(Failure::new("No service name given"));
     }
     let pair = certificate::read(arguments)?;
@@ -253,6 +289,20 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
         route.tls_cert = certificate;
         route.tls_key = key;
     }
+    options::apply(arguments, &mut route)?;
+    if arguments.has("--port") {
+        route.port = port(arguments)?;
+    }
+    if let Some(path) = arguments.value("--path") {
+        route.path = domain::decode_path(path)?;
+    }
+
+    let before = controller.app_route_policies(app).await?.remove(&id).unwrap_or_default();
+    let policy = options::policy(arguments, before.clone())?;
+    if policy != before {
+        controller.set_route_policy(app, &id, &policy).await?;
+    }
+
     let mut more = Vec::new();
     if arguments.has("--auto-tls") {
         require_acme(&controller).await?;
@@ -262,6 +312,26 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
     }
     let changed = controller.update_route(app, kind, &id, &request_body(&route, &more)?).await?;
     if kind == "tcp" { print_tcp(&changed) } else { output::print_line(&format!("updated http/{}", changed.id)) }
+}
+
+async fn show(context: &Context, text: &str) -> Result<(), Failure> {
+    let app = context.app()?;
+    let controller = context.controller().await?;
+    let (kind, id) = reference(&controller, app, text).await?;
+    let route =
+        controller.route(app, kind, &id).await?.ok_or_else(|| Failure::new(format!("the app has no route {text}")))?;
+    options::print(&route, &controller.app_route_policies(app).await?.remove(&id).unwrap_or_default())
+}
+
+async fn log_requests(context: &Context, log_requests: bool) -> Result<(), Failure> {
+    let app = context.app()?;
+    let controller = context.controller().await?;
+    let mut policies = controller.app_route_policies(app).await?;
+    for route in controller.app_routes(app).await?.iter().filter(|route| route.kind == RouteKind::Http) {
+        let policy = RoutePolicy { log_requests, ..policies.remove(&route.id).unwrap_or_default() };
+        controller.set_route_policy(app, &route.id, &policy).await?;
+    }
+    Ok(())
 }
 
 async fn remove(context: &Context, text: &str) -> Result<(), Failure> {

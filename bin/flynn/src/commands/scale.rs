@@ -1,6 +1,6 @@
 //! `flynn scale`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,8 @@ use chrono::Local;
 use flynn_controller_client::Client;
 use flynn_http_client::{Follow, Followed};
 use flynn_types::controller::{
-    Event, EventType, Formation, Job, Processes, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
+    Event, EventType, Formation, Job, JobState, Processes, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState,
+    Tags,
 };
 
 use super::ps;
@@ -34,6 +35,14 @@ Options:
   --json                   show it as JSON
   --timeout=<seconds>      wait this long for progress; the app's deploy timeout by default
 ";
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Scales for another command, and waits.
+pub(super) async fn to(controller: &Client, app: &str, release: &Release, counts: Processes) -> Result<(), Failure> {
+    let request = request(app, release.id.clone(), counts, Tags::new());
+    scale_and_wait(controller, &request, default_timeout(controller, app).await?).await
+}
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let specs = arguments.values("<type>=<spec>");
@@ -70,6 +79,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let failure = Failure::new(format!("ERROR: unknown process types: {}", unknown.join(", ")));
         return Err(failure.hint(format!("the release has {}", types.join(", "))));
     }
+    if processes.get("release").is_some_and(|count| *count > 0) && release.meta.contains_key("slugrunner.stack") {
+        return Err(Failure::new("ERROR: the release command runs once in each push: `flynn run release` runs it now"));
+    }
     let request = request(app, release.id, processes, tags);
     if arguments.has("--no-wait") {
         return print_changes(&controller.scale(&request).await?);
@@ -104,7 +116,7 @@ pub(super) async fn scale_and_wait(controller: &Client, request: &ScaleRequest, 
     let created = controller.scale(request).await?;
     print_changes(&created)?;
     let query = format!("app_id={}&object_types=job,scale_request", created.app_id);
-    wait_until_complete(controller.events(&query, Some(newest)), &created, limit).await?;
+    wait_until_complete(controller, controller.events(&query, Some(newest)), &created, limit).await?;
     output::print(&format!("\nscale completed in {}\n", go_duration(start.elapsed())))
 }
 
@@ -183,22 +195,46 @@ fn print_changes(request: &ScaleRequest) -> Result<(), Failure> {
 }
 
 /// Prints job events until the scale request is complete.
-async fn wait_until_complete(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
+async fn wait_until_complete(
+    controller: &Client,
+    mut events: Follow<Event>,
+    request: &ScaleRequest,
+    limit: u64,
+) -> Result<(), Failure> {
     const STILL_TRYING_HINT: &str =
         "the cluster keeps trying: `flynn ps -a` shows the jobs, and `flynn log` their output";
     let limit_from_now = || tokio::time::Instant::now() + Duration::from_secs(limit);
     let mut deadline = limit_from_now();
+    // The id of a job that has started and is not up yet.
+    let mut starting = String::new();
+    let mut shown = BTreeSet::new();
     loop {
-        let event = tokio::time::timeout_at(deadline, events.next()).await.map_err(|_| {
-            let text = format!("timed out waiting for scale to complete (waited {limit} seconds)");
-            Failure::new(text).hint(STILL_TRYING_HINT)
-        })?;
+        let event = tokio::select! {
+            event = events.next() => event,
+            () = tokio::time::sleep(WARNING_INTERVAL), if !starting.is_empty() => {
+                let warnings = tokio::time::timeout(WARNING_INTERVAL, controller.startup_warnings(&request.app_id, &starting));
+                for warning in warnings.await.into_iter().flatten().flatten().filter(|it| shown.insert(it.clone())) {
+                    output::message(&warning);
+                }
+                continue;
+            }
+            () = tokio::time::sleep_until(deadline) => {
+                let cause = if starting.is_empty() { "" } else { "\na job runs, but it does not answer at its port" };
+                let text = format!("timed out waiting for scale to complete (waited {limit} seconds){cause}");
+                return Err(Failure::new(text).hint(STILL_TRYING_HINT));
+            }
+        };
         let Followed::Item(event) = event? else { continue };
         if event.object_type == Some(EventType::Job) {
             let Some(job) = deploy::data::<Job>(&event).filter(|job| job.release_id == request.release_id) else {
                 continue;
             };
             output::print_line(&line(&job))?;
+            if job.state == Some(JobState::Starting) {
+                starting.clone_from(&job.id);
+            } else if job.id == starting {
+                starting.clear();
+            }
             // A restart after a crash is not progress.
             if job.restarts.unwrap_or_default() == 0 {
                 deadline = limit_from_now();

@@ -35,7 +35,7 @@ async fn help_is_the_same_however_it_is_asked_for() {
     for words in [["-h"], ["--help"]] {
         assert_eq!(home.flynn(&words).await.data(), help);
     }
-    assert!(help.contains("\n  scale       Show and change how many jobs of an app run\n"), "{help}");
+    assert!(help.contains("\n  scale         Show and change how many jobs of an app run\n"), "{help}");
     let scale = home.flynn(&["help", "scale"]).await.data();
     assert_eq!(home.flynn(&["scale", "-h"]).await.data(), scale);
     assert!(scale.starts_with("usage: flynn scale "));
@@ -52,9 +52,12 @@ async fn mistakes_are_noticed_before_any_request() {
     let (home, listener) = untouched().await;
     home.flynn(&["bogus"]).await.assert_eq(1, "", "bogus is not a flynn command. See 'flynn help'\n");
     home.flynn(&["help", "bogus"]).await.assert_eq(1, "", "bogus is not a flynn command. See 'flynn help'\n");
-    home.flynn(&["ps", "-x"]).await.assert_eq(1, "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]\n", "");
-    let usage = home.flynn(&["-a", "x", "pg", "psql", "-c", "x"]).await;
-    assert!(usage.status == 1 && usage.stdout.starts_with("usage: flynn pg psql [--] "), "{usage:?}");
+    home.flynn(&["ps", "-x"]).await.assert_eq(1, "usage: flynn ps [-a] [-c] [-q] [-w] [-t <type>] [--json]\n", "");
+    let usage = home.flynn(&["-a", "x", "pg", "psql", "-X"]).await;
+    assert!(
+        usage.status == 1 && usage.stdout.starts_with("usage: flynn pg psql [--resource <name>] [--] "),
+        "{usage:?}"
+    );
     assert_untouched(&listener).await;
 }
 

@@ -94,10 +94,11 @@ async fn resources_of_providers() {
     assert!(list.contains(&id) && list.ends_with("  db\n"), "{list}");
     flynn(&["env", "set", "DB_USER=me"]).await.assert_eq(0, "", "Created release UUID.\n");
     let other = "11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
-    flynn(&["resource", "remove", "db", other]).await.assert_eq(1, "", "controller: resource not found\n");
+    let unknown = "controller: resource not found: shop has no resource UUID\n";
+    flynn(&["resource", "remove", "db", other]).await.assert_eq(1, "", unknown);
     flynn(&["resource", "remove", "db"]).await.assert_eq(0, "", "Deleted resource UUID, created release UUID.\n");
     flynn(&["env"]).await.assert_eq(0, "A=1\nB=x=y\nDB_USER=me\n", "");
-    let none = "App has more than one resource for db, specify resource ID\n";
+    let none = "controller: resource not found: shop has no resource db\n";
     flynn(&["resource", "remove", "db"]).await.assert_eq(1, "", none);
     serving.abort();
 }

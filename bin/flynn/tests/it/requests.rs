@@ -96,7 +96,7 @@ async fn commands_send_no_extra_requests() {
     };
     assert_eq!(requests(&["-ax", "info"]).await, requests(&["-a", "x", "info"]).await);
     let streams = "GET /apps/x/log?stream_types=stdout%2Cstderr";
-    assert_eq!(requests(&["-a", "x", "log"]).await, [streams]);
+    assert_eq!(requests(&["-a", "x", "log"]).await, [format!("{streams}%2Cflynn")]);
     assert_eq!(requests(&["-a", "x", "log", "-t", ""]).await, [format!("{streams}&process_type=")]);
     assert_eq!(requests(&["-a", "x", "scale", "-n", "web=2"]).await, ["GET /apps/x/release", "PUT /apps/x/scale/r"]);
 }

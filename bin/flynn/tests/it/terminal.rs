@@ -89,7 +89,7 @@ async fn terminals_get_colours_and_hints() {
     ] {
         assert_eq!(typed(&rig, line, &[]).await, format!("{expected}{hint}"));
     }
-    assert!(typed(&rig, "config", &[]).await.ends_with("hint: here that is `flynn env`\n"));
+    assert!(typed(&rig, "ssh", &[]).await.contains("`flynn exec web.1`"));
     assert!(typed(&rig, "-a shop route", &[]).await.contains("PATH\x1b[0m  \x1b[1mTLS"));
 }
 

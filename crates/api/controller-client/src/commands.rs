@@ -31,7 +31,7 @@ const START_ATTEMPTS: u32 = 5;
 const LOG_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The path of something that belongs to an app.
-fn app_path(app: &str, rest: &[&str]) -> String {
+pub(crate) fn app_path(app: &str, rest: &[&str]) -> String {
     let segments = rest.iter().map(|segment| format!("/{}", path_segment(segment)));
     format!("/apps/{}{}", path_segment(app), segments.collect::<String>())
 }

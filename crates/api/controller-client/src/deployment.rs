@@ -1,5 +1,6 @@
 //! Starts a deployment and waits for its result.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_http_client::{ClientError, Followed};
@@ -37,6 +38,15 @@ impl Client {
         let path = format!("/apps/{}/deploy?force=true", flynn_http_client::path_segment(app));
         let deployment = self.http.send_json(http::Method::POST, &path, &serde_json::json!({"id": release})).await?;
         self.follow_deployment(deployment, |_| {}).await
+    }
+
+    /// Returns a sentence for the user if the app's next deployment has to stop jobs before it starts their successors.
+    pub async fn pause_notice(&self, app: &str) -> Option<String> {
+        let mut volumes = self.app_volumes(app).await.ok()?;
+        volumes.retain(|volume| volume.job_id.is_some() && volume.owner().is_some());
+        let kinds: BTreeSet<_> = volumes.into_iter().map(|volume| volume.job_type).collect();
+        let kinds = kinds.into_iter().reduce(|all, kind| format!("{all} and {kind}"))?;
+        Some(format!("Expect a short pause: each old {kinds} job stops before the new one starts on its volume."))
     }
 
     async fn follow_deployment(

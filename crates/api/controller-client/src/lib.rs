@@ -9,16 +9,22 @@
 #![forbid(unsafe_code)]
 
 mod acme;
+mod attachments;
 mod client;
 mod commands;
 mod databases;
 mod deployment;
 mod endpoints;
 mod feed;
+mod history;
 mod last_output;
 mod manage;
 mod network;
 mod routes;
+mod running_jobs;
+mod schedules;
+mod startup_warnings;
+mod volumes;
 
 pub use client::Client;
 pub use deployment::{DeployError, event_data};

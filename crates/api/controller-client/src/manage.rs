@@ -25,6 +25,11 @@ impl Client {
             .await
     }
 
+    pub async fn rename_app(&self, app: &str, name: &str) -> Result<App, ClientError> {
+        let path = format!("/apps/{}/name", path_segment(app));
+        self.http.send_json(Method::PUT, &path, &BTreeMap::from([("name", name)])).await
+    }
+
     /// Creates an artifact, or returns the existing one with the same type and URI.
     pub async fn create_artifact(&self, artifact: &Artifact) -> Result<Artifact, ClientError> {
         self.http.send_json(Method::POST, "/artifacts", artifact).await

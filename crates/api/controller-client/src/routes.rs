@@ -2,14 +2,19 @@
 //!
 //! Routes are parsed one by one, so an invalid route does not affect the others.
 
-use flynn_http_client::{ClientError, Item};
+use std::collections::BTreeMap;
+
+use flynn_http_client::{ClientError, Item, path_segment};
 use flynn_types::controller::{Event, EventType};
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
 use futures_util::{Stream, StreamExt as _};
-use serde::Deserialize;
+use http::Method;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Client;
+use crate::client::optional;
+use crate::commands::app_path;
 
 const CHANGES: &str = "/events?object_types=route,route_deletion";
 
@@ -44,6 +49,34 @@ impl Client {
     pub async fn routes(&self) -> Result<Vec<Result<Route, UnreadableRoute>>, ClientError> {
         let routes: Vec<Box<RawValue>> = self.http.get_json("/routes").await?;
         Ok(routes.iter().map(|text| route(text.get(), None)).collect())
+    }
+
+    /// Returns the policy of one route, or with an empty id of all routes. Returns `None` for an older cluster.
+    pub async fn route_policies(&self, route: &str) -> Result<Option<BTreeMap<String, RoutePolicy>>, ClientError> {
+        optional(self.http.get_json(&format!("/route-policies?route={}", path_segment(route))).await)
+    }
+
+    /// Returns the policies of an app's routes, by route id.
+    pub async fn app_route_policies(&self, app: &str) -> Result<BTreeMap<String, RoutePolicy>, ClientError> {
+        optional(self.http.get_json(&app_path(app, &["route-policies"])).await).map(Option::unwrap_or_default)
+    }
+
+    pub async fn set_route_policy(&self, app: &str, route: &str, policy: &RoutePolicy) -> Result<(), ClientError> {
+        self.http.put_json(Method::PUT, &app_path(app, &["route-policies", route]), policy).await
+    }
+
+    /// Creates a route that has its policy from the first request on. An older cluster refuses that.
+    pub async fn create_route_with_policy(
+        &self,
+        app: &str,
+        route: &(impl Serialize + Sync),
+        policy: Option<&RoutePolicy>,
+    ) -> Result<Route, ClientError> {
+        let Some(policy) = policy.filter(|policy| **policy != RoutePolicy::default()) else {
+            return self.create_route(app, route).await;
+        };
+        let body = serde_json::json!({ "route": route, "policy": policy });
+        self.http.send_json(Method::POST, &app_path(app, &["route-policies"]), &body).await
     }
 
     /// Streams route changes after the event with this id, or from now on. Once this returns, the stream has every

@@ -57,6 +57,12 @@ impl Client {
         self.attach_by(request, resumable::OFFER).await
     }
 
+    /// Opens a connection to a running job that speaks [`exec`](flynn_types::host::exec).
+    pub async fn exec(&self, job: &str) -> Result<Hijacked, ClientError> {
+        let path = format!("/host/jobs/{}/exec", flynn_http_client::path_segment(job));
+        self.http.upgrade(&path, &(), flynn_types::host::exec::PROTOCOL).await
+    }
+
     async fn attach_by(
         &self,
         request: &AttachRequest,

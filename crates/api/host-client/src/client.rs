@@ -207,6 +207,10 @@ impl Client {
         self.slow().send_json(Method::PUT, &volume_path(id, "/snapshot"), &Value::Null).await
     }
 
+    pub async fn resize_volume(&self, id: &str, size_bytes: i64) -> Result<(), ClientError> {
+        self.slow().put_json(Method::PUT, &volume_path(id, "/size"), &size_bytes).await
+    }
+
     /// Fetches a snapshot of another host into the volume.
     pub async fn pull_snapshot(&self, id: &str, from: &PullCoordinate) -> Result<VolumeInfo, ClientError> {
         let client = self.http.clone().with_timeout(TRANSFER_TIMEOUT);

@@ -21,6 +21,7 @@ const MAX_OBJECTS_PER_TRANSACTION: &str = "4000";
 pub fn environment(directory: &str, jobs: u16) -> impl Iterator<Item = (String, String)> + use<> {
     let values = [
         ("FOLDER", directory.to_owned()),
+        ("ADAPT", include_str!("postgres/adapt.awk").to_owned()),
         ("JOBS", jobs.to_string()),
         ("FOUNDATION", PREREQUISITES.to_owned()),
         ("SERVERS", SERVER_OWNED.to_owned()),

@@ -20,6 +20,8 @@ pub enum Right {
     StopDatabasePeers,
     ReadLogs,
     DeleteLogs,
+    /// Adds the platform's own lines to the logs of apps.
+    WriteLogs,
     /// Takes a snapshot of all logs from an aggregator.
     CopyLogs,
     /// Accepts connections from build jobs, which are isolated from all other components.

@@ -35,6 +35,9 @@ pub struct Settings {
     /// `EXPOSE`: `80/tcp`
     #[serde(deserialize_with = "null_as_default")]
     pub exposed_ports: BTreeMap<String, serde::de::IgnoredAny>,
+    /// `VOLUME`
+    #[serde(deserialize_with = "null_as_default")]
+    pub volumes: BTreeMap<String, serde::de::IgnoredAny>,
     /// `NAME=value`
     #[serde(deserialize_with = "null_as_default")]
     pub env: Vec<String>,

@@ -42,6 +42,8 @@ pub mod files {
     pub const MONITOR_CONFIG: &str = "monitor.json";
     /// Unix socket of the monitor.
     pub const CONTROL_SOCKET: &str = "control.sock";
+    /// Unix socket on which init accepts [commands](crate::host::exec). It gets the socket with [`super::ToInit::Resume`].
+    pub const EXEC_SOCKET: &str = "exec.sock";
     /// [`super::ExitRecord`], written once (to a temporary name, synced, renamed) when the container is gone.
     pub const EXIT: &str = "exit.json";
     /// Process id of the monitor and, on a second line, its start time in clock ticks (`/proc/<pid>/stat` field 22),

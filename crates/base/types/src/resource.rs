@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The environment variable that sets the size of a job's `/dev/shm`, such as `1GB`.
+pub const SHM_SIZE: &str = "FLYNN_SHM_SIZE";
+
+/// The `temp_disk` of the process types that a push creates, and of one-off jobs. It holds an ordinary upload.
+pub const APP_TEMP_DISK: i64 = 1 << 30;
+
 /// Kinds of resources that the platform limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
@@ -78,6 +79,36 @@ pub struct Route {
     /// Makes browsers use only HTTPS. Unknown to Go clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hsts: Option<Hsts>,
+}
+
+/// The access rules of an HTTP route, and the work that the router does besides relaying.
+///
+/// These are no fields of [`Route`], because a client that does not know them would reset them when it replaces a route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RoutePolicy {
+    /// Requests are redirected to this domain or URL, with their path and query.
+    #[serde(skip_serializing_if = "is_default")]
+    pub redirect_to: String,
+    /// Users for basic authentication, each as `NAME:SALT:HASH`; see [`Self::password_hash`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub users: Vec<String>,
+    /// The networks from which clients may connect, such as `192.0.2.0/24`. An empty list allows all.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allowed_networks: Vec<String>,
+    /// Text responses are compressed with gzip.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compress: bool,
+    /// Each request adds a line to the app's log.
+    #[serde(skip_serializing_if = "is_default")]
+    pub log_requests: bool,
+}
+
+impl RoutePolicy {
+    /// Returns the SHA-256 of salt and password in hexadecimal digits. The hash is a fast one, because every request needs it.
+    pub fn password_hash(salt: &str, password: &str) -> String {
+        format!("{:x}", Sha256::new().chain_update(salt).chain_update(password).finalize())
+    }
 }
 
 /// HTTP Strict Transport Security (RFC 6797).

@@ -11,14 +11,18 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod app_data;
 mod auth;
 mod config;
+mod cron;
 mod database;
 mod error;
 mod events;
+mod history;
 mod hosts;
 mod input;
 mod names;
+mod scheduler;
 mod serve;
 mod service_meta;
 mod state;

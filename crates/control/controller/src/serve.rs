@@ -7,6 +7,7 @@ use std::time::Duration;
 use flynn_discoverd_client::{Client as Discoverd, Registration};
 use flynn_http::ServerOptions;
 use flynn_types::discoverd::{CONTROLLER_SERVICE, Instance};
+use flynn_types::error::with_causes;
 use sqlx::postgres::PgConnectOptions;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -14,10 +15,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::config::Config;
-use crate::database::{self, MigrateError, SchemaChange, migrate};
+use crate::database::{self, Change, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
 use crate::state::ApiState;
-use crate::{api, service_meta, store};
+use crate::{api, cron, service_meta, store};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -54,6 +55,9 @@ pub async fn serve(
     let client = discovery.as_ref().map(|discovery| discovery.client.clone());
     let Some(prepared) = shutdown.run_until_cancelled(prepare(&pool, client.as_ref())).await else { return Ok(()) };
     let _following_keys = prepared?;
+    if shutdown.run_until_cancelled(adopt_volumes(&pool)).await.is_none() {
+        return Ok(());
+    }
     let _reencrypting = AbortOnDropHandle::new(tokio::spawn(database::reencrypt::run(pool.clone())));
     // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };
@@ -66,6 +70,7 @@ pub async fn serve(
         shutdown.clone(),
     );
     let _publishing = AbortOnDropHandle::new(tokio::spawn(service_meta::publish(state.clone())));
+    let _scheduling = AbortOnDropHandle::new(tokio::spawn(cron::run(state.clone())));
     let router = api::router(state.clone());
     let address = listener.local_addr()?;
     let registration = discovery.map(|discovery| register(&discovery, address));
@@ -87,6 +92,14 @@ pub async fn serve(
     }
     pool.close().await;
     Ok(served?)
+}
+
+/// Retries, because a scheduler could give a job the stale data of a volume that is not detached yet.
+async fn adopt_volumes(pool: &sqlx::PgPool) {
+    while let Err(err) = async { api::adopt_volumes(Change::begin(pool).await?).await }.await {
+        warn!(err = with_causes(&err), "cannot number the volumes of apps: trying again");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 fn register(discovery: &Discovery, address: SocketAddr) -> Registration {

@@ -38,6 +38,11 @@ async fn write(api: &ApiState, discoverd: &Discoverd) -> Result<(), Box<dyn std:
     let mut sql = flynn_database::acquire(&api.pool).await?;
     let database = sqlx::query_scalar("SELECT current_database()::text").fetch_one(&mut *sql).await?;
     let mut service_owners = store::release::service_owners(&mut sql).await?;
+    for (name, former) in store::app::former_names_in_use(&mut sql).await? {
+        for apps in service_owners.values_mut().filter(|apps| apps.contains(&name)) {
+            apps.insert(former.clone());
+        }
+    }
     drop(sql);
     let mut bytes = 0;
     service_owners.retain(|service, apps| {

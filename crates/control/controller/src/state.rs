@@ -27,6 +27,8 @@ pub(crate) struct Inner {
     pub(crate) health_check: HealthCheck,
     /// Wakes the task that publishes the owners of services.
     pub(crate) services_changed: tokio::sync::Notify,
+    /// Wakes the task that runs scheduled jobs.
+    pub(crate) schedules_changed: tokio::sync::Notify,
     pub(crate) shutdown: CancellationToken,
     /// Work that continues after its client disconnects. Shutdown waits for it.
     pub(crate) tasks: TaskTracker,
@@ -57,6 +59,7 @@ impl ApiState {
             discoverd,
             health_check,
             services_changed: Default::default(),
+            schedules_changed: Default::default(),
             shutdown,
             tasks,
         }))

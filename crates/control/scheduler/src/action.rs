@@ -16,6 +16,7 @@ pub enum Action {
         job: JobUuid,
         formation: FormationIndex,
         kind: Arc<str>,
+        number: Option<u32>,
         restarts: u32,
         not_before: Time,
         waiting: Option<Reason>,
@@ -106,4 +107,6 @@ pub struct VolumeClaim {
     pub delete_on_stop: bool,
     /// The volume must be created on the host first.
     pub new: bool,
+    /// The job number to which the volume belongs from now on.
+    pub number: Option<u32>,
 }

@@ -42,8 +42,8 @@ impl World {
 
     fn commit_action(&mut self, action: &Action, now: Time) {
         match action {
-            Action::Create { job, formation, kind, restarts, not_before, waiting } => {
-                self.create_job(*job, *formation, kind, *restarts, *not_before, waiting.clone(), now);
+            Action::Create { job, formation, kind, number, restarts, not_before, waiting } => {
+                self.create_job(*job, *formation, kind, *number, *restarts, *not_before, waiting.clone(), now);
             }
             Action::Wait { job, reason } => self.mark_waiting(*job, reason),
             Action::Start { job, host, volumes } => self.mark_placed(*job, *host, volumes),
@@ -95,6 +95,7 @@ impl World {
         uuid: JobUuid,
         formation: FormationIndex,
         kind: &std::sync::Arc<str>,
+        number: Option<u32>,
         restarts: u32,
         not_before: Time,
         waiting: Option<Reason>,
@@ -110,6 +111,8 @@ impl World {
             app: key.app,
             release: key.release,
             kind: kind.clone(),
+            number,
+            restart_until: None,
             phase: Phase::Pending { not_before },
             waiting: None,
             restarts,
@@ -172,13 +175,20 @@ impl World {
                 path: claim.path.clone(),
                 delete_on_stop: claim.delete_on_stop,
                 state: VolumeState::Pending,
+                number: claim.number,
                 holder: Some(uuid),
                 decommissioned_at: None,
                 created_at: None,
                 save: SaveState::default(),
             };
             self.volumes.insert(volume);
-        } else if self.volumes.hold(&claim.id, uuid) {
+            return;
+        }
+
+        if let Some(volume) = self.volumes.find_mut(&claim.id) {
+            volume.number = volume.number.or(claim.number);
+        }
+        if self.volumes.hold(&claim.id, uuid) {
             self.touch_volume(&claim.id);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use flynn_types::controller::{ExpandedFormation, Job as Record, Sink, Volume};
+use flynn_types::controller::{ExpandedFormation, Job as Record, SHARES_VOLUMES, Sink, Volume};
 use flynn_types::host::{ActiveJob, JobStatus, SinkInfo, VolumeEvent, VolumeInfo, metadata};
 use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 use flynn_types::router::StreamEvent;
@@ -70,6 +70,8 @@ pub enum Event {
         host: HostId,
         event: Box<VolumeEvent>,
     },
+    /// A user wants a job replaced by a new one.
+    Restart(JobUuid),
     Response(Response),
 }
 
@@ -253,7 +255,7 @@ impl JobReport {
             exit_status: active.exit_status,
             error: active.error.clone(),
             requests: ResourceAmounts::of(&job.resources),
-            volumes: job.config.volumes.iter().map(mount).collect(),
+            volumes: job.config.volumes.iter().filter(|_| job.meta(SHARES_VOLUMES).is_empty()).map(mount).collect(),
             adopted: AdoptedJob { args: job.config.args.clone(), meta },
         })
     }

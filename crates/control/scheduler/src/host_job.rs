@@ -1,6 +1,6 @@
 //! The job that a host is asked to run.
 
-use flynn_types::controller::JobTemplate;
+use flynn_types::controller::{JobTemplate, number_job};
 use flynn_types::host::{Job as HostJob, VolumeBinding};
 use flynn_types::id::{HostId, JobUuid};
 
@@ -18,7 +18,12 @@ impl World {
             delete_on_stop: volume.delete_on_stop,
         };
         let volumes = job.volumes.iter().map(volume).collect();
-        JobTemplate { app: &spec.app, release: &spec.release, artifacts: &spec.artifacts, kind: &job.kind }
-            .at(host, uuid.0, volumes)
+        let mut host_job =
+            JobTemplate { app: &spec.app, release: &spec.release, artifacts: &spec.artifacts, kind: &job.kind }
+                .at(host, uuid.0, volumes)?;
+        if let Some(number) = job.number {
+            number_job(&mut host_job, &spec.release, number);
+        }
+        Some(host_job)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_types::controller::{Job as JobRecord, Volume as VolumeRecord, VolumeState};
+use flynn_types::controller::{JOB_NUMBER, Job as JobRecord, Volume as VolumeRecord, VolumeState, volume_meta};
 use flynn_types::host::VolumeType;
 use flynn_types::id::JobUuid;
 
@@ -59,7 +59,9 @@ impl World {
         let spec = job.formation.and_then(|index| self.formations.find(index)?.spec.as_ref());
         let Some(spec) = spec else { return Default::default() };
         let args = spec.release.processes.get(&*job.kind).map(|process| process.args.clone()).unwrap_or_default();
-        (args, spec.app.meta.clone())
+        let mut meta = spec.app.meta.clone();
+        meta.extend(job.number.map(|number| (JOB_NUMBER.to_owned(), number.to_string())));
+        (args, meta)
     }
 
     /// Returns an orphan's record with its state set to down.
@@ -89,7 +91,7 @@ impl Volume {
             release_id: self.release.to_string(),
             job_id: self.holder.map(|holder| holder.to_string()),
             job_type: self.kind.to_string(),
-            meta: BTreeMap::new(),
+            meta: self.number.iter().map(|number| (volume_meta::NUMBER.to_owned(), number.to_string())).collect(),
             created_at: self.created_at,
             updated_at: None,
             decommissioned_at: self.decommissioned_at,

@@ -32,6 +32,7 @@ pub(crate) async fn fetch(name: &str, login: Option<Login>, egress: &Egress, lay
         cmd: settings.cmd.clone(),
         ports: settings.tcp_ports().into_iter().collect(),
         on_build: settings.on_build.clone(),
+        volumes: settings.volumes.keys().cloned().collect(),
         shell: settings.shell.clone(),
         layers: stored,
         ..Image::default()

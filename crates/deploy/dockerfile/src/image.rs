@@ -23,6 +23,9 @@ pub struct Image {
     /// The `ONBUILD` triggers, which run first in stages that are based on this image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
+    /// The paths of `VOLUME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
     /// The `ARG`s in scope. Stages that are based on this one inherit them; jobs do not get them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub arguments: BTreeMap<String, String>,

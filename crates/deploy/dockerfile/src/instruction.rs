@@ -23,14 +23,13 @@ pub enum Instruction {
     Expose(Vec<String>),
     /// The shell for commands in shell form.
     Shell(Vec<String>),
+    Volume(Vec<String>),
     /// A trigger for stages that are based on this image.
     OnBuild(String),
-    /// An instruction without effect, such as `LABEL` or `VOLUME`, with an optional warning.
+    /// An instruction without effect, such as `LABEL`, with an optional warning.
     Note(Option<&'static str>),
 }
 
-const VOLUME: &str = "VOLUME has no effect: what is written there goes with its job. What must last belongs into a database, or \
-                      into a volume of the process type";
 const STOPSIGNAL: &str = "STOPSIGNAL has no effect: jobs are ended by TERM, and after a while by KILL";
 const HEALTHCHECK: &str = "HEALTHCHECK has no effect: an app is up when it takes connections at its port";
 
@@ -133,7 +132,10 @@ impl Parsed {
                 Instruction::OnBuild(one()?)
             }
             "LABEL" | "MAINTAINER" => Instruction::Note(None),
-            "VOLUME" => Instruction::Note(Some(VOLUME)),
+            "VOLUME" => match command(rest) {
+                Command::Exec(paths) => Instruction::Volume(paths),
+                _ => Instruction::Volume(split(rest)?),
+            },
             "STOPSIGNAL" => Instruction::Note(Some(STOPSIGNAL)),
             "HEALTHCHECK" if rest.eq_ignore_ascii_case("none") => Instruction::Note(None),
             "HEALTHCHECK" => Instruction::Note(Some(HEALTHCHECK)),

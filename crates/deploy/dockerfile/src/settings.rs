@@ -78,6 +78,11 @@ impl Settings {
                     self.image.ports.extend(tcp_ports(&self.expand(port)?)?);
                 }
             }
+            Instruction::Volume(paths) => {
+                for path in paths {
+                    self.image.volumes.push(self.expand(path)?);
+                }
+            }
             Instruction::Shell(words) => self.image.shell.clone_from(words),
         }
         Ok(())

@@ -8,7 +8,7 @@ use flynn_tasks::blocking;
 use flynn_types::controller::{App, NewJob, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
-use flynn_types::router::RouteKind;
+use flynn_types::router::{Route, RouteKind};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +19,7 @@ use crate::build::source_scan::{ScanError, SourceScan};
 use crate::build::stack_images::Stack;
 use crate::build::{choose_builder, dockerfile, log_store, slug, source_tar};
 use crate::config::Config;
+use crate::deploy::app_json::AppJson;
 use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
 use crate::deploy::{process_type_checks, rollout, secrets};
 use crate::deploy_request::DeployRequest;
@@ -59,8 +60,22 @@ async fn build_and_deploy(
     let stack = config.stacks.for_release(previous.as_ref())?;
     let start = Instant::now();
     out.print_line(&format!("-----> Building {}...", app.name));
-    let context = BuildContext { config, app, previous: previous.as_ref(), request, out };
-    let (Report { result, secrets }, artifacts) = build(context, stack, cancelled).await?;
+    let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
+    let mut scan = SourceScan::of(&request.source, &BuildSettings::of(app), is_from_git).await?;
+    let app_json = AppJson::parse(scan.app_json.take(), out);
+    let is_first = is_first_push(controller, app, previous.as_ref()).await?;
+    let setup = app_json.as_ref().filter(|_| is_first);
+    let mut request = request.clone();
+    if let Some(setup) = setup {
+        let env = next_release::env(previous.as_ref(), &request.changes);
+        request
+            .changes
+            .env
+            .extend(setup.set_up(controller, &app.id, &env, out).await.map_err(controller_error("apply app.json"))?);
+    }
+
+    let context = BuildContext { config, app, previous: previous.as_ref(), request: &request, out };
+    let (Report { result, secrets }, artifacts) = build(context, scan, stack, cancelled).await?;
     let built = start.elapsed();
 
     out.print_line("-----> Creating release...");
@@ -75,13 +90,37 @@ async fn build_and_deploy(
     for warning in process_type_checks::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
         out.print_line(&warning);
     }
+    if let Some(route) = main_route(controller, app).await {
+        next_release::set_health_host(&mut next, &route.domain);
+    }
     let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
-    run_release_command(config, app, &next, out).await?;
-    rollout::deploy(controller, app, running.is_none(), &next, out, cancelled).await?;
+    let mut initial = Processes::from_iter(next.processes.contains_key(WEB).then(|| (WEB.to_owned(), 1)));
+    initial.extend(setup.map(|setup| setup.counts(&next, out)).unwrap_or_default());
+
+    let deployed = async {
+        run_release_command(config, app, &next, out).await?;
+        Ok(rollout::deploy(controller, app, running.is_none().then_some(&initial), &next, out, cancelled).await?)
+    };
+    if let Err(err) = deployed.await {
+        // A lost connection says nothing about the release. The push's own error matters more than a failure to record it.
+        if !matches!(err, ReceiveError::Deploy(rollout::DeployError::Controller { .. })) {
+            let _ = controller.mark_release_failed(&app.id, &next.id).await;
+        }
+        return Err(err);
+    }
+    if let Some(script) = setup.and_then(AppJson::postdeploy) {
+        run_postdeploy(controller, app, &next, script, out).await;
+    }
+    if let Some(app_json) = &app_json
+        && let Err(err) = app_json.apply_cron(controller, &app.id, out).await
+    {
+        out.print_line(&format!(" !     app.json: the schedules are not up to date: {err}"));
+    }
+
     let can_run = result.process_types.keys().any(|kind| kind != RELEASE_PHASE);
     out.print_line(if can_run { "=====> Application deployed" } else { "=====> Release created" });
     let times = format!("build {}, deployment {}", seconds(built), seconds(start.elapsed() - built));
-    let running = running.unwrap_or_else(|| [(WEB.to_owned(), 1)].into());
+    let running = running.unwrap_or(initial);
     let serves_web = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
     match if serves_web { app_url(controller, app).await } else { None } {
         Some(url) => out.print_line(&format!("       {url} ({times})")),
@@ -93,16 +132,38 @@ async fn build_and_deploy(
     Ok(())
 }
 
+/// A push whose web job did not start does not count, although its release stays.
+async fn is_first_push(controller: &Client, app: &App, previous: Option<&Release>) -> Result<bool, ReceiveError> {
+    match previous.filter(|release| !release.artifact_ids.is_empty()) {
+        Some(release) => {
+            Ok(release.processes.contains_key(WEB) && rollout::counts(controller, app, previous).await?.is_none())
+        }
+        None => Ok(true),
+    }
+}
+
+/// The release is serving by now, so a failure cannot refuse the push.
+async fn run_postdeploy(controller: &Client, app: &App, release: &Release, script: &str, out: &Output) {
+    out.print_line("-----> app.json: running the postdeploy script...");
+    let args = release.command(&["sh", "-c", script].map(str::to_owned));
+    let job = NewJob { release_id: release.id.clone(), release_env: true, args, ..NewJob::default() };
+    let problem = match one_off_job::run(controller, &app.id, &job, RELEASE_COMMAND_TIMEOUT, out).await {
+        Ok(0) => return,
+        Ok(status) => format!("exit status {status}"),
+        Err(err) => flynn_types::error::with_causes(&err),
+    };
+    out.print_line(&format!(" !     app.json: the postdeploy script failed ({problem}): repeat it with `flynn run`"));
+}
+
 /// Builds the folder that the app's settings select. Also returns the artifact ids for the release.
 async fn build(
     context: BuildContext<'_>,
+    scan: SourceScan,
     stack: &Stack,
     cancelled: &CancellationToken,
 ) -> Result<(Report, Vec<String>), ReceiveError> {
     let settings = BuildSettings::of(context.app);
     let mut request = context.request.clone();
-    let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
-    let scan = SourceScan::of(&request.source, &settings, is_from_git).await?;
     for warning in &scan.warnings {
         context.out.print_line(warning);
     }
@@ -151,8 +212,15 @@ async fn run_release_command(config: &Config, app: &App, release: &Release, out:
 
 /// Returns the app's public URL.
 async fn app_url(controller: &Client, app: &App) -> Option<String> {
-    let routes = controller.app_routes(&app.id).await.ok()?;
-    let route = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))?;
+    let route = main_route(controller, app).await?;
     let encrypted = route.certificate.is_some() || !route.tls_cert.is_empty();
     Some(format!("{}://{}{}", if encrypted { "https" } else { "http" }, route.domain, route.path))
+}
+
+/// Returns the newest route under which visitors get the app itself.
+async fn main_route(controller: &Client, app: &App) -> Option<Route> {
+    let policies = controller.app_route_policies(&app.id).await.ok()?;
+    let mut routes = controller.app_routes(&app.id).await.ok()?;
+    routes.retain(|route| policies.get(&route.id).is_none_or(|policy| policy.redirect_to.is_empty()));
+    routes.into_iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))
 }

@@ -10,7 +10,8 @@ use crate::procfile::parse_procfile;
 use crate::{BuildError, output};
 
 /// In the app's root. The tools that read other files handle encodings themselves.
-const FILES: [&str; 18] = [
+const FILES: [&str; 19] = [
+    "Aptfile",
     "Procfile",
     ".buildpacks",
     ".slugignore",

@@ -14,6 +14,7 @@ use flynn_types::build::{BUILD_URL, BuildOrder};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::dirs::BuildDirs;
+use crate::download_failure::Tail;
 use crate::output::Printer;
 use crate::resource_limits::memory_limit;
 use crate::{BuildError, user};
@@ -65,6 +66,11 @@ impl Hooks {
         );
         env.extend(memory_limit().map(|mebibytes| ("MEMORY_AVAILABLE".into(), mebibytes.to_string().into())));
         Ok(Self { env, dir: dirs.app.clone(), exports: Vec::new() })
+    }
+
+    /// Tells the built-in buildpacks that the user has chosen them, so that they neither give way to each other nor run each other.
+    pub(crate) fn mark_buildpacks_as_named(&mut self) {
+        self.env.insert("FLYNN_NAMED_BUILDPACK".into(), "true".into());
     }
 
     /// Makes later hooks source this script.
@@ -121,6 +127,7 @@ impl Hooks {
 /// Copies output until the command exits. Does not wait for EOF, because a build tool's daemon may keep the pipe open.
 fn follow(output: &mut io::PipeReader, child: &mut Child) -> io::Result<ExitStatus> {
     let mut printer = Printer::default();
+    let mut tail = Tail::default();
     let mut buffer = [0; 8192];
     let status = loop {
         if !wait_until_readable(output) {
@@ -131,10 +138,16 @@ fn follow(output: &mut io::PipeReader, child: &mut Child) -> io::Result<ExitStat
         }
         match output.read(&mut buffer)? {
             0 => break child.wait(),
-            len => printer.push(&buffer[..len]),
+            len => {
+                printer.push(&buffer[..len]);
+                tail.push(&buffer[..len]);
+            }
         }
     };
     printer.finish();
+    if let Some(advice) = tail.advice().filter(|_| !status.as_ref().is_ok_and(ExitStatus::success)) {
+        crate::output::warning(advice);
+    }
     status
 }
 

@@ -17,6 +17,7 @@ mod builder;
 mod buildpack;
 mod cache;
 mod dirs;
+mod download_failure;
 mod encoding;
 mod error;
 mod files;

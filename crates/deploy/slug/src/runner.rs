@@ -54,12 +54,32 @@ fn command(app: &Path, arguments: &[String]) -> Result<Command, StartError> {
             let types = config.process_types.keys().cloned().collect();
             StartError::UnknownType { name: name.clone(), types }
         })?,
-        words => words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "),
+        words => typed_command(words, &config),
     };
     let defaults = config.config_vars.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
     let mut bash = Command::new("bash");
     bash.args(["-c", PROFILE, "bash", &line]).envs(defaults).current_dir(app);
     Ok(bash)
+}
+
+/// Returns the shell line for the words of `flynn run`. A program of the first word's name wins over Heroku's other forms: a
+/// process type, variables before the command, and a whole shell line in one word.
+fn typed_command(words: &[String], config: &ProcessConfig) -> String {
+    let quote_all = |words: &[String]| words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
+    let line = quote_all(words);
+    let other_form = match words {
+        [name, rest @ ..] if config.process_types.contains_key(name) => {
+            format!("{} {}", config.process_types[name], quote_all(rest))
+        }
+        [script] if script.contains([' ', ';', '|', '&']) => script.clone(),
+        [first, _, ..] if first.contains('=') => format!("env {line}"),
+        _ => return line,
+    };
+    format!(
+        "if type -P {} >/dev/null; then exec {line}; else exec bash -c {}; fi",
+        quoted(&words[0]),
+        quoted(&other_form)
+    )
 }
 
 /// Quotes one word for the shell.

@@ -19,7 +19,7 @@ use http::{Method, header};
 use tokio_util::sync::CancellationToken;
 
 use crate::frames;
-use crate::message::write_missing;
+use crate::message::{Message, write_missing};
 use crate::query::Query;
 use crate::reader::Reader;
 use crate::store::{ReadPosition, Store};
@@ -39,6 +39,7 @@ fn endpoints() -> Endpoints<Shared> {
         .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
         .route(Method::GET, "/log/{channel}", Allow::HostsAnd(Right::ReadLogs), log)
         .route(Method::DELETE, "/log/{channel}", Allow::HostsAnd(Right::DeleteLogs), delete_log)
+        .route(Method::POST, "/lines", Allow::HostsAnd(Right::WriteLogs), add_lines)
         .route(Method::GET, "/cursors", Allow::Hosts, cursors)
         .route(Method::GET, "/snapshot", Allow::HostsAnd(Right::CopyLogs), snapshot)
 }
@@ -55,6 +56,10 @@ pub(crate) fn router(
 /// Returns the access rules of the HTTP API.
 pub fn rules() -> Vec<Rule> {
     endpoints().into_rules()
+}
+
+async fn add_lines(State(shared): State<Shared>, flynn_http::Json(lines): flynn_http::Json<Vec<flynn_app_log::Line>>) {
+    shared.store.insert(lines.iter().filter_map(|line| Message::of_platform(line).ok()).collect());
 }
 
 async fn log(

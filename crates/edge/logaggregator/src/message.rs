@@ -18,6 +18,8 @@ pub(crate) enum Stream {
     Init,
     /// A host's notice of missing output. Readers of all streams get it.
     Gap,
+    /// The platform's own line about an app. Only readers that ask for this stream get it.
+    Platform,
     Unknown,
 }
 
@@ -32,6 +34,7 @@ impl Stream {
             // Existing clients hide the init log by default.
             Self::Stderr | Self::Gap => "stderr",
             Self::Init => "init",
+            Self::Platform => "flynn",
             Self::Unknown => "unknown",
         }
     }
@@ -41,6 +44,7 @@ impl Stream {
             "ID1" => Self::Stdout,
             "ID2" => Self::Stderr,
             "ID3" => Self::Init,
+            "FLYNN" => Self::Platform,
             _ => Self::Unknown,
         }
     }
@@ -98,6 +102,12 @@ impl Message {
         Ok(Self { raw: raw.into(), micros, seq, stream, host, app, process, text: offset(text) })
     }
 
+    /// Gives the line the form of all others, so that snapshots carry it too.
+    pub(crate) fn of_platform(line: &flynn_app_log::Line) -> Result<Self, ParseError> {
+        let (time, text) = (line.time.to_rfc3339(), line.text.replace(char::is_control, " "));
+        Self::parse(format!("<134>1 {time} - {} - FLYNN [flynn seq=\"0\"] {text}", line.app).as_bytes())
+    }
+
     pub(crate) fn raw(&self) -> &[u8] {
         &self.raw
     }
@@ -130,12 +140,13 @@ impl Message {
     pub(crate) fn write_json(&self, out: &mut Vec<u8>) {
         let (process_type, job_id) = self.process();
         let text = String::from_utf8_lossy(self.raw.get(usize::from(self.text)..).unwrap_or_default());
+        let is_platform = self.stream == Stream::Platform;
         let json = JsonMessage {
-            host_id: self.host(),
-            job_id: if self.is_of_all_processes() { "" } else { job_id },
+            host_id: if is_platform { "" } else { self.host() },
+            job_id: if is_platform || self.is_of_all_processes() { "" } else { job_id },
             msg: &text,
             process_type,
-            source: "app",
+            source: if is_platform { "flynn" } else { "app" },
             stream: self.stream.name(),
             timestamp: self.time(),
             missing: None,

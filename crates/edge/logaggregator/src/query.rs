@@ -39,6 +39,11 @@ impl Filter {
         }
         let (process_type, job) = message.process();
         let is_of_stream = |names: &Vec<String>| names.iter().any(|name| name == message.stream.name());
+        if message.stream == Stream::Platform {
+            return self.job.is_none()
+                && self.process_type.is_none()
+                && self.streams.as_ref().is_some_and(is_of_stream);
+        }
         self.job.as_ref().is_none_or(|filter| filter == job)
             && self.process_type.as_ref().is_none_or(|filter| filter == process_type)
             && (message.stream == Stream::Gap || self.streams.as_ref().is_none_or(is_of_stream))

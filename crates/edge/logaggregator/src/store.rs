@@ -15,7 +15,7 @@ use self::channel::Channel;
 pub(crate) use self::channel::Key;
 pub(crate) use self::reader_state::Gap;
 use self::reader_state::ReaderState;
-use crate::message::Message;
+use crate::message::{Message, Stream};
 use crate::query::{History, Query};
 
 pub(crate) const MAX_CHANNEL_MESSAGES: usize = 10_000;
@@ -76,7 +76,9 @@ impl Store {
         let mut inner = self.lock();
         let mut changed: Vec<Arc<str>> = Vec::new();
         for message in messages {
-            inner.advance_cursor(&message);
+            if message.stream != Stream::Platform {
+                inner.advance_cursor(&message);
+            }
             if let Some(channel) = inner.insert(message)
                 && changed.last() != Some(&channel)
             {

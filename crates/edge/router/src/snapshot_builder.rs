@@ -11,10 +11,13 @@ use rustls::sign::CertifiedKey;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
+use crate::http::app_log::AppLog;
 use crate::http::https_redirect::hsts;
+use crate::http::policy::Policy;
 use crate::route_dependencies::{Names, RefCountedNames};
 use crate::service_backends::Service;
 use crate::shared_state::{Shared, Snapshot};
+use crate::source::Policies;
 use crate::source::{Change, Membership};
 use crate::table::Mount;
 use crate::tls::{CertificateCache, Challenges};
@@ -32,6 +35,7 @@ pub(crate) struct SnapshotBuilder {
     shared: Arc<Shared>,
     /// The routes as the sources sent them, by id.
     routes: BTreeMap<Arc<str>, Arc<Route>>,
+    policies: Policies,
     next: Snapshot,
     services: BTreeMap<Arc<str>, Arc<Service>>,
     /// The latest instances of each service, including services from [`Change::Everything`] that no route names yet.
@@ -74,6 +78,7 @@ impl SnapshotBuilder {
         let builder = Self {
             shared,
             routes: BTreeMap::new(),
+            policies: Policies::default(),
             next: Snapshot::default(),
             services: BTreeMap::new(),
             memberships: BTreeMap::new(),
@@ -130,6 +135,7 @@ impl SnapshotBuilder {
                 services.iter().for_each(|membership| self.update(membership));
             }
             Change::Routes(routes) => self.replace(routes.into_iter().map(Arc::new).collect(), budget).await,
+            Change::Policies(policies) => self.apply_policies(policies),
             Change::Set(route) => self.set(Arc::from(route)),
             Change::Remove { id } => self.remove(&id),
             Change::Acme(view) => self.apply_acme_view(view),
@@ -230,6 +236,9 @@ impl SnapshotBuilder {
     /// Puts an HTTP route into the table with its current service and certificate.
     fn mount(&mut self, route: &Route, mount: Mount, protocol: BackendProtocol) {
         let id: Arc<str> = (*route.id).into();
+        let policy = self.policies.get(&route.id);
+        let app_log = AppLog::of(route, policy.is_some_and(|policy| policy.log_requests));
+        let policy = policy.map(|policy| Box::new(Policy::new(policy)));
         let http = HttpRoute {
             service: self.service(&route.service),
             leader: route.leader,
@@ -241,6 +250,8 @@ impl SnapshotBuilder {
             certificate: self.certificate(route),
             https_redirect: route.https_redirect,
             hsts: route.hsts.as_ref().map(hsts),
+            policy,
+            app_log,
             metrics: self.shared.metrics.route(&id, &route.service),
         };
         self.next.table.set(&id, mount, Arc::new(http));
@@ -268,7 +279,17 @@ impl SnapshotBuilder {
             self.next.challenges = Arc::new(Challenges::new(pending));
         }
         let changed = |route: &&Arc<Route>| issued(&before, route) != issued(&self.automatic, route);
-        for route in self.routes.values().filter(changed).cloned().collect::<Vec<_>>() {
+        self.remount(self.routes.values().filter(changed).cloned().collect());
+    }
+
+    fn apply_policies(&mut self, policies: Policies) {
+        let before = std::mem::replace(&mut self.policies, policies);
+        let changed = before.keys().chain(self.policies.keys()).filter(|id| before.get(*id) != self.policies.get(*id));
+        self.remount(changed.filter_map(|id| self.routes.get(id.as_str())).cloned().collect());
+    }
+
+    fn remount(&mut self, routes: Vec<Arc<Route>>) {
+        for route in routes {
             if let Ok(RouteBinding::Http { mount, protocol }) = route_binding(&route) {
                 self.mount(&route, mount, protocol);
             }

@@ -6,6 +6,8 @@ use flynn_types::router::{Route, RouteKind};
 use http::HeaderValue;
 use rustls::sign::CertifiedKey;
 
+use crate::http::app_log::AppLog;
+use crate::http::policy::Policy;
 use crate::metrics::RouteMetrics;
 use crate::proxy_protocol::Version as ProxyVersion;
 use crate::service_backends::Service;
@@ -50,6 +52,9 @@ pub(crate) struct HttpRoute {
     pub(crate) https_redirect: bool,
     /// `Strict-Transport-Security` of HTTPS responses.
     pub(crate) hsts: Option<HeaderValue>,
+    pub(crate) policy: Option<Box<Policy>>,
+    /// `None` for a route that belongs to no app.
+    pub(crate) app_log: Option<AppLog>,
     pub(crate) metrics: RouteMetrics,
 }
 

@@ -30,7 +30,8 @@ pub(crate) const RUNTIME: &str = "runtime";
 pub(crate) const CONTAINER_PID: &str = "container.pid";
 
 /// All files that [`crate::Runtime::start`] and its processes create in a run directory, except the spool.
-pub(crate) const CREATED_FILES: [&str; 11] = [
+pub(crate) const CREATED_FILES: [&str; 12] = [
+    files::EXEC_SOCKET,
     OCI_CONFIG,
     INIT_CONFIG,
     SUPERVISOR_CONFIG,

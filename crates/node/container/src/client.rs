@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use flynn_types::init::{ExitRecord, InitState, Report, Request, SpoolProgress, Stream, ToInit};
+use flynn_types::init::{ExitRecord, InitState, Report, Request, SpoolProgress, Stream, ToInit, files};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -76,7 +76,7 @@ impl Container {
     /// Connects to the monitor of `run_dir` and waits for its first report.
     pub(crate) async fn connect(run_dir: &Path) -> io::Result<Self> {
         let greeting = async {
-            let stream = wire::connect(run_dir).await?;
+            let stream = wire::connect(run_dir, files::CONTROL_SOCKET).await?;
             let (read, write) = UnixStream::into_split(stream);
             let mut reader = wire::Reader::default();
             match reader.next(&read).await? {
@@ -171,6 +171,11 @@ impl Container {
     /// Sets the size of the job's terminal in characters.
     pub async fn resize(&self, height: u16, width: u16) -> Result<(), CallError> {
         self.call_init(|id| ToInit::Resize { id, height, width }).await
+    }
+
+    /// Opens a connection that speaks `flynn_types::host::exec`.
+    pub async fn connect_for_exec(&self) -> io::Result<UnixStream> {
+        wire::connect(self.run_dir(), files::EXEC_SOCKET).await
     }
 
     /// Returns the write end of the job's stdin. Succeeds only once.

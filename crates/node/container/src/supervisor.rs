@@ -156,7 +156,7 @@ impl Streams {
         let (ours, theirs) = sockets.map_err(errno("make a socket pair"))?;
         let directory = rustix::fs::open(run_dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             .map_err(errno("open the run directory"))?;
-        let path = wire::socket_path(&directory);
+        let path = wire::socket_path(&directory, flynn_types::init::files::CONTROL_SOCKET);
         match std::fs::remove_file(&path) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(io("remove an old control socket")(err)),
             _ => {}

@@ -6,7 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 
-use flynn_types::init::{MAX_FRAME_LEN, Report, Request, files};
+use flynn_types::init::{MAX_FRAME_LEN, Report, Request};
 use rustix::fs::{Mode, OFlags};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use tokio::io::{AsyncWriteExt as _, Interest};
@@ -18,15 +18,15 @@ const MAX_FDS: usize = 8;
 
 /// Connects to the monitor of a run directory. Its path may be longer than a socket address can hold (108 bytes), so
 /// the directory is addressed by descriptor.
-pub(crate) async fn connect(run_dir: &Path) -> io::Result<UnixStream> {
+pub(crate) async fn connect(run_dir: &Path, name: &str) -> io::Result<UnixStream> {
     let directory = rustix::fs::open(run_dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    UnixStream::connect(socket_path(&directory)).await
+    UnixStream::connect(socket_path(&directory, name)).await
 }
 
-/// Address of the control socket in a directory that is open as `directory`.
-pub(crate) fn socket_path(directory: &OwnedFd) -> String {
+/// Address of a socket in a directory that is open as `directory`.
+pub(crate) fn socket_path(directory: &OwnedFd, name: &str) -> String {
     use std::os::fd::AsRawFd as _;
-    format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), files::CONTROL_SOCKET)
+    format!("/proc/self/fd/{}/{name}", directory.as_raw_fd())
 }
 
 /// Reads reports. Buffers a partial report, so that reading is cancel safe.

@@ -89,6 +89,17 @@ pub(crate) fn squashfs(device: &Path, target: &Path) -> Result<(), MountError> {
     context.mount(MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV, target)
 }
 
+/// Mounts the ext4 of a volume. Deleted files give their space back to the host.
+pub(crate) fn data_ext4(device: &Path, target: &Path) -> io::Result<()> {
+    let mounted = Context::new("ext4").and_then(|context| {
+        context.set("source", device)?;
+        context.flag("discard")?;
+        context.flag("noinit_itable")?;
+        context.mount(MountAttrFlags::MOUNT_ATTR_NODEV, target)
+    });
+    mounted.map_err(|err| io::Error::other(err.to_string()))
+}
+
 /// Mounts an ext4 whose content need not outlive the machine.
 pub(crate) fn scratch_ext4(device: &Path, target: &Path) -> Result<(), MountError> {
     let context = Context::new("ext4")?;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use flynn_host_client::Client as HostClient;
 use flynn_network::Leases;
+use flynn_types::controller::{Volume, volume_meta};
 use flynn_types::host::{PullCoordinate, VolumeInfo};
 use flynn_types::roster::{Absences, SNAPSHOT_OF, moving_tag};
 
@@ -43,10 +44,14 @@ impl Lifecycle {
 
     async fn copy(&self, current: &Move) -> Result<(), LifecycleError> {
         let (source, target) = (self.host(&current.source).await?, self.host(&current.target).await?);
+        let records = self.cluster.controller().await?.volume_list().await?;
         for (volume, copy) in &current.volumes {
             // An earlier attempt may have left it.
             destroy(&target, copy).await?;
-            let info = VolumeInfo { id: copy.clone(), ..source.volume(volume).await? };
+            let mut info = VolumeInfo { id: copy.clone(), ..source.volume(volume).await? };
+            // Only the controller knows the number of a volume that was adopted or attached to another job.
+            let number = records.iter().find(|record| record.id == *volume).and_then(Volume::number);
+            info.meta.extend(number.map(|number| (volume_meta::NUMBER.to_owned(), number.to_string())));
             target.create_volume("default", Some(&info)).await?;
             let snapshot_id = source.snapshot_volume(volume).await?.id;
             let from = PullCoordinate { host_id: current.source.clone(), snapshot_id };

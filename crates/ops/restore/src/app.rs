@@ -10,12 +10,13 @@ use flynn_types::controller::{App, Formation, JobState, Release, Resource, relea
 use flynn_types::error::ErrorCode;
 use flynn_types::id::{AppId, ArtifactId, ReleaseId};
 use flynn_types::image::Artifact;
-use flynn_types::router::RouteKind;
+use flynn_types::router::{Route, RouteKind};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
+use crate::app_data;
 use crate::database::Databases;
 use crate::error::{Error, Result, ResultExt as _, failure};
 use crate::saved::{Backup, SavedApp};
@@ -101,11 +102,23 @@ impl<'a> Restore<'a> {
                 self.databases.switch(loaded).await?;
             }
             for resource in saved.databases() {
-                self.record(resource, &app).await?;
+                self.record(saved, resource, &app).await?;
             }
             self.copy_app_files(&AppId::new(&saved.app.id), &AppId::new(&app.id)).await?;
-            self.start(saved, &app, &releases).await?;
+            app_data::volume_mounts(client, saved, &app.id)
+                .await
+                .with_context(|| format!("add the volumes of {name}"))?;
+            // Routes come first, so that no job is reachable without the password of its route.
             self.routes(saved, &app).await?;
+            self.start(saved, &app, &releases).await?;
+            app_data::schedules(client, saved, &app.id)
+                .await
+                .with_context(|| format!("add the schedules of {name}"))?;
+            if is_new {
+                app_data::history(client, saved, &app.id, &releases)
+                    .await
+                    .with_context(|| format!("number the releases of {name}"))?;
+            }
             // The backup may have been made in the middle of another restore.
             let meta: BTreeMap<_, _> = saved.app.meta.iter().filter(|(key, _)| *key != UNFINISHED).collect();
             let settings = json!({
@@ -243,14 +256,24 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    async fn record(&self, resource: &Resource, app: &App) -> Result<()> {
+    async fn record(&self, saved: &SavedApp, resource: &Resource, app: &App) -> Result<()> {
         let client = &self.cluster.client;
         let recording = || format!("record the database of app {}", app.name);
         let provider = client.provider(POSTGRES).await.with_context(recording)?;
         let provider = provider.ok_or_else(|| failure("the cluster has no provider of PostgreSQL databases"))?;
-        let new =
-            Resource { provider_id: provider.id, apps: vec![app.id.clone()], created_at: None, ..resource.clone() };
-        client.put_resource(&new).await.with_context(recording)
+        let new = Resource { provider_id: provider.id, apps: Vec::new(), created_at: None, ..resource.clone() };
+        client.put_resource(&new).await.with_context(recording)?;
+
+        let role = saved.attachments.iter().find(|it| it.resource.id == resource.id).cloned().unwrap_or_default();
+        let attached = client.attachments(&app.id).await.with_context(recording)?.unwrap_or_default();
+        // Since the backup, another resource may have got this name. It keeps its data under a generated name.
+        if let Some(other) =
+            attached.iter().find(|it| !role.name.is_empty() && it.name == role.name && it.resource.id != new.id)
+        {
+            let name = format!("REPLACED_{:.8}", other.resource.id);
+            client.attach_resource(&app.id, &other.resource, &name, false).await.with_context(recording)?;
+        }
+        client.attach_resource(&app.id, &new, &role.name, role.is_main).await.with_context(recording)
     }
 
     /// Copies an app's repository and caches. The repository's manifest refers to the other files, so it comes last.
@@ -291,12 +314,20 @@ impl<'a> Restore<'a> {
                 RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
                 RouteKind::Tcp => format!("port {}", route.port),
             };
+            let policy = saved.route_policies.get(&route.id);
+            let route = Route { id: String::new(), ..route };
             let set = match current.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
                 Some(existing) => {
                     let kind = if route.kind == RouteKind::Http { "http" } else { "tcp" };
+                    if let Some(policy) = policy {
+                        client
+                            .set_route_policy(&app.id, &existing.id, policy)
+                            .await
+                            .with_context(|| format!("protect {address}"))?;
+                    }
                     client.update_route(&app.id, kind, &existing.id, &route).await.map(drop)
                 }
-                None => client.create_route(&app.id, &route).await.map(drop),
+                None => client.create_route_with_policy(&app.id, &route, policy).await.map(drop),
             };
             match set {
                 Err(err) if has_code(&err, ErrorCode::Conflict) || has_code(&err, ErrorCode::Validation) => {

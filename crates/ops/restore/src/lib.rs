@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod app;
+mod app_data;
 mod database;
 mod error;
 mod files;

@@ -25,11 +25,10 @@ pub(crate) fn matches_same_requests(one: &Route, other: &Route) -> bool {
     one.kind == other.kind && one.port == other.port && one.domain == other.domain && path(one) == path(other)
 }
 
-/// Clears the fields that the controller assigns.
+/// Clears the fields that the controller assigns, except for the id, which leads to the route's policy.
 fn for_creation(route: &Route) -> Route {
     let own = |it: &Certificate| Certificate { cert: it.cert.clone(), key: it.key.clone(), ..Certificate::default() };
     Route {
-        id: String::new(),
         parent_ref: String::new(),
         // A managed certificate is ordered again.
         certificate: route.certificate.as_ref().filter(|_| route.managed_certificate_domain.is_empty()).map(own),

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use flynn_backup::restore::RestoreRequest;
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
-use flynn_types::controller::{App, Formation, Release, Resource};
+use flynn_types::controller::{
+    App, Formation, HistoryEntry, Release, Resource, ResourceAttachment, Schedule, VolumeMount,
+};
 use flynn_types::image::Artifact;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
 
 use crate::error::{Result, ResultExt as _};
 use crate::scratch::Server;
@@ -30,6 +32,12 @@ pub(crate) struct SavedApp {
     pub(crate) routes: Vec<Route>,
     /// With the names of their providers.
     pub(crate) resources: Vec<(String, Resource)>,
+    pub(crate) attachments: Vec<ResourceAttachment>,
+    pub(crate) history: Vec<HistoryEntry>,
+    pub(crate) volume_mounts: Vec<VolumeMount>,
+    pub(crate) schedules: Vec<Schedule>,
+    /// By route id.
+    pub(crate) route_policies: BTreeMap<String, RoutePolicy>,
 }
 
 impl SavedApp {
@@ -100,6 +108,11 @@ async fn read(
         let provider = providers.get(&resource.provider_id).cloned().unwrap_or_default();
         saved.resources.push((provider, resource));
     }
+    saved.attachments = client.attachments(&app.id).await?.unwrap_or_default();
+    saved.history = client.history(&app.id).await?.unwrap_or_default();
+    saved.volume_mounts = client.volume_mounts(&app.id).await?;
+    saved.schedules = client.schedules(&app.id).await?;
+    saved.route_policies = client.app_route_policies(&app.id).await?;
     saved.app = app;
     Ok(saved)
 }

@@ -40,13 +40,13 @@ impl Format {
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     match arguments.command()[..] {
-        ["info"] => usage::show(context, arguments.has("--json")).await,
-        ["limit"] => usage::set_limits(context, &arguments.values("<name>=<val>")).await,
+        ["info"] => usage::show(context, arguments.value("--resource"), arguments.has("--json")).await,
+        ["limit"] => usage::set_limits(context, arguments.value("--resource"), &arguments.values("<name>=<val>")).await,
         ["dump"] => {
             let requested = arguments.value("--format");
             let file = arguments.value("--file");
             let format = Format::choose(requested, file)?;
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
+            let database = find(context, arguments).await?;
             let job = match format {
                 Format::Custom => database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"]),
                 Format::Sql => script(&database, DUMP_SQL, 1),
@@ -61,16 +61,25 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let jobs = arguments.value("--jobs").unwrap_or("1");
             let jobs = jobs.parse::<u16>().ok().filter(|jobs| *jobs > 0);
             let jobs = jobs.ok_or_else(|| Failure::new("--jobs must be a number from 1"))?;
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
+            let database = find(context, arguments).await?;
             let input = not_empty(files::source(arguments.value("--file"), arguments.has("--quiet"))?)?;
             let job = script(&database, RESTORE, jobs);
             files::restore(&database.controller, database.app, job, input).await
         }
         _ => {
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
+            let database = find(context, arguments).await?;
             database.console(with_arguments(&["psql"], arguments)).await
         }
     }
+}
+
+async fn find<'a>(context: &'a Context, arguments: &Arguments) -> Result<Database<'a>, Failure> {
+    let Some(reference) = arguments.value("--resource") else {
+        return Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await;
+    };
+    let (app, controller) = (context.app()?, context.controller().await?);
+    let env = crate::commands::resource::find(&controller, app, reference).await?.resource.env;
+    Database::of(controller, app, env, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await
 }
 
 /// A job that runs a script with a volume of its own.

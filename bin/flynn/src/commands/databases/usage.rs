@@ -9,16 +9,16 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 
-pub(super) async fn show(context: &Context, as_json: bool) -> Result<(), Failure> {
+pub(super) async fn show(context: &Context, reference: Option<&str>, as_json: bool) -> Result<(), Failure> {
     let app = context.app()?;
-    let (_, usage) = find(&context.controller().await?, app).await?;
+    let (_, usage) = find(&context.controller().await?, app, reference).await?;
     if as_json { output::print_json(&usage) } else { print(app, &usage) }
 }
 
-pub(super) async fn set_limits(context: &Context, settings: &[&str]) -> Result<(), Failure> {
+pub(super) async fn set_limits(context: &Context, reference: Option<&str>, settings: &[&str]) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
-    let (resource, usage) = find(&controller, app).await?;
+    let (resource, usage) = find(&controller, app, reference).await?;
 
     let mut limits = usage.own_limits;
     for setting in settings {
@@ -28,8 +28,11 @@ pub(super) async fn set_limits(context: &Context, settings: &[&str]) -> Result<(
 }
 
 /// Finds the database that the other commands of `flynn pg` use.
-async fn find(controller: &Client, app: &str) -> Result<(Resource, DatabaseUsage), Failure> {
-    let env = crate::deploy::base(controller, app).await?.env;
+async fn find(controller: &Client, app: &str, reference: Option<&str>) -> Result<(Resource, DatabaseUsage), Failure> {
+    let env = match reference {
+        Some(reference) => crate::commands::resource::find(controller, app, reference).await?.resource.env,
+        None => crate::deploy::base(controller, app).await?.env,
+    };
     let name = env.get("PGDATABASE");
     let resources = controller.resources(app).await?;
     let Some(resource) =

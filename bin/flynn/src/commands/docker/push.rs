@@ -46,7 +46,11 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     drop(progress);
     let artifact = create(&images, &found.image.config, layers).await?;
     let before = variables(&controller, &previous).await?;
-    let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.name);
+    let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.service_prefix().to_owned());
+    let volumes: Vec<_> = settings.volumes.keys().cloned().collect();
+    for warning in controller.missing_volume_warnings(app, release::PROCESS, &volumes).await {
+        output::message(&warning);
+    }
     let next = release::next(previous, &before, settings, &ArtifactId::new(artifact.id), &name);
     deploy::create(&controller, app, next).await?;
     output::message("Docker image deployed, scale it with 'flynn scale app=N'");

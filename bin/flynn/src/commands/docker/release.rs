@@ -7,9 +7,10 @@ use flynn_types::controller::{ProcessPort, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 use flynn_types::id::ArtifactId;
 use flynn_types::image::ImageEntrypoint;
+use flynn_types::resource::{APP_TEMP_DISK, ResourceType};
 
 /// The process type that runs the image's command.
-const PROCESS: &str = "app";
+pub(super) const PROCESS: &str = "app";
 /// The port for images that expose none.
 const PORT: u16 = 8080;
 /// Preferred when an image exposes several ports.
@@ -49,6 +50,7 @@ pub(super) fn next(
     release.processes.retain(|_, process| process.args.first().is_none_or(|program| program != SLUG));
     let process = release.processes.entry(PROCESS.to_owned()).or_default();
     process.args = settings.entrypoint().args;
+    process.resources.0.entry(ResourceType::TempDisk).or_default().limit.get_or_insert(APP_TEMP_DISK);
     if process.ports.is_empty() {
         process.service = format!("{app}-web");
         process.ports = vec![port(&settings.tcp_ports(), &process.service)];
@@ -80,6 +82,7 @@ mod tests {
         let image = settings(json!({"Entrypoint": ["a"], "Cmd": ["b"], "Env": ["TAB=1\t2"], "WorkingDir": "/srv"}));
         let release = next(Release::default(), &BTreeMap::new(), &image, &ArtifactId::new("id"), "shop");
         let app = json!({"args": ["a", "b"], "service": "shop-web",
+            "resources": {"temp_disk": {"limit": 1 << 30, "request": null}},
             "ports": [{"port": 8080, "proto": "tcp", "service": {"name": "shop-web", "create": true}}]});
         assert_eq!(serde_json::to_value(&release.processes["app"]).unwrap(), app);
         assert_eq!((release.env["TAB"].as_str(), release.artifact_ids), ("1\t2", vec!["id".to_owned()]));

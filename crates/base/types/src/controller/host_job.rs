@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{App, ProcessPort, ProcessType, Release};
+use super::{App, JOB_NUMBER, ProcessPort, ProcessType, Release, release_meta};
 use crate::host::{ContainerConfig, Job, Port, VolumeBinding, metadata};
 use crate::id::{HostId, JobId};
 use crate::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
@@ -106,6 +106,16 @@ impl JobTemplate<'_> {
         };
         named(self.kind).or_else(|| named(DEFAULT_ENTRYPOINT))
     }
+}
+
+/// Gives a job of `release` its number, and the variables that hold its short name.
+pub fn number_job(job: &mut Job, release: &Release, number: u32) {
+    let name = super::job::job_name(job.meta(metadata::TYPE), number);
+    job.metadata.insert(JOB_NUMBER.to_owned(), number.to_string());
+    if release.meta.get(release_meta::HEROKU_VARIABLES).is_some_and(|value| value == "true") {
+        job.config.env.entry("DYNO".to_owned()).or_insert_with(|| name.clone());
+    }
+    job.config.env.insert("FLYNN_JOB_NAME".to_owned(), name);
 }
 
 fn args(process: &ProcessType, entrypoint: &ImageEntrypoint) -> Vec<String> {

@@ -92,6 +92,37 @@ pub struct Job {
     pub updated_at: Option<GoTime>,
 }
 
+/// The key in a job's metadata that holds the 2 of `web.2`.
+pub const JOB_NUMBER: &str = "flynn-job-number";
+
+impl Job {
+    /// Returns a short name such as `web.2` or `run.4711`. Jobs of system apps and of earlier versions have none.
+    pub fn name(&self) -> Option<String> {
+        Some(job_name(&self.kind, self.meta.get(JOB_NUMBER)?.parse().ok()?))
+    }
+}
+
+pub(super) fn job_name(kind: &str, number: u32) -> String {
+    format!("{}.{number}", if kind.is_empty() { "run" } else { kind })
+}
+
+/// The resources that a running job uses right now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct JobUsage {
+    pub job: Job,
+    /// Of one core.
+    pub cpu_percent: f64,
+    /// Without the file cache.
+    pub memory_bytes: u64,
+    pub memory_limit_bytes: u64,
+    /// Processes and threads.
+    pub tasks: u64,
+    /// Why there are no figures.
+    #[serde(skip_serializing_if = "is_default")]
+    pub error: String,
+}
+
 /// A one-off job to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

@@ -4,9 +4,11 @@
 //! response for them (mostly 404).
 
 mod app;
+mod cron;
 mod deployment;
 mod event;
 mod formation;
+mod history;
 mod host_job;
 mod job;
 mod operations;
@@ -15,9 +17,11 @@ mod resource;
 mod volume;
 
 pub use app::*;
+pub use cron::*;
 pub use deployment::*;
 pub use event::*;
 pub use formation::*;
+pub use history::*;
 pub use host_job::*;
 pub use job::*;
 pub use operations::*;

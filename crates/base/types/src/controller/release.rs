@@ -17,6 +17,8 @@ pub mod release_meta {
     pub const COMMIT: &str = "git.commit";
     /// `true`: made by `docker push`.
     pub const DOCKER: &str = "docker-receive";
+    /// `true`: jobs get `DYNO` and `WEB_CONCURRENCY`. Apps that were first pushed to an earlier version lack this key.
+    pub const HEROKU_VARIABLES: &str = "heroku.variables";
 }
 
 /// Artifacts, environment and process types. Never changes once it is created.
@@ -128,4 +130,25 @@ pub struct VolumeReq {
     pub path: String,
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub delete_on_stop: bool,
+}
+
+/// The entry point of images that buildpacks have built. It sets up the app's environment.
+const RUNNER: &str = "/runner/init";
+
+impl Release {
+    /// Turns the words that a user has typed into a job's arguments. As on Heroku, they may be a process type, may begin with
+    /// `NAME=value`, or may be one quoted shell command.
+    pub fn command(&self, words: &[String]) -> Vec<String> {
+        let is_slug = self.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
+        let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| !name.contains(['/', ' ']));
+        let prefix: &[&str] = match words {
+            [first, ..] if first == RUNNER => return words.to_vec(),
+            // A slug's runner makes these decisions itself, because it can see whether there is such a program.
+            _ if is_slug => &[RUNNER],
+            [line] if line.contains(' ') && !line.starts_with(['/', '.']) => &["/bin/sh", "-c"],
+            [first, _, ..] if is_assignment(first) => &["env"],
+            _ => &[],
+        };
+        prefix.iter().map(|word| (*word).to_owned()).chain(words.iter().cloned()).collect()
+    }
 }

@@ -55,3 +55,33 @@ pub struct ResourceReq {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<serde_json::Value>,
 }
+
+/// How an app sees one of its resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ResourceAttachment {
+    pub resource: Resource,
+    pub provider_name: String,
+    /// The prefix of the resource's variables: with `ANALYTICS`, the app gets `ANALYTICS_DATABASE_URL`. May be empty for the
+    /// main resource.
+    pub name: String,
+    /// The app also gets the variables without a prefix. At most one resource of each provider is the main one.
+    pub is_main: bool,
+}
+
+impl ResourceAttachment {
+    /// Returns the resource's variables with a prefix, which may be empty.
+    pub fn variables_as(&self, prefix: &str) -> BTreeMap<String, String> {
+        let separator = if prefix.is_empty() { "" } else { "_" };
+        self.resource.env.iter().map(|(name, value)| (format!("{prefix}{separator}{name}"), value.clone())).collect()
+    }
+
+    /// Returns all variables that the app gets.
+    pub fn variables(&self) -> BTreeMap<String, String> {
+        let mut variables = if self.is_main { self.resource.env.clone() } else { BTreeMap::new() };
+        if !self.name.is_empty() {
+            variables.extend(self.variables_as(&self.name));
+        }
+        variables
+    }
+}

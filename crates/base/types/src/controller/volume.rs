@@ -16,6 +16,11 @@ pub mod volume_meta {
     pub const TYPE: &str = "flynn-controller.type";
     pub const PATH: &str = "flynn-controller.path";
     pub const DELETE_ON_STOP: &str = "flynn-controller.delete_on_stop";
+    /// The number of the job to which the volume belongs, or [`DETACHED`](super::DETACHED). The controller's record has this
+    /// key too, and overrules the host.
+    pub const NUMBER: &str = "flynn-controller.number";
+    /// The size limit in bytes, which the host enforces.
+    pub const SIZE: &str = "flynn-controller.size";
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -72,6 +77,54 @@ pub struct Volume {
     /// Once this is set, the volume is not assigned to further jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decommissioned_at: Option<GoTime>,
+}
+
+/// The number of a volume that keeps its data and belongs to no job.
+pub const DETACHED: u32 = 0;
+
+impl Volume {
+    /// Returns the number of the job to which the volume belongs. Volumes of system apps and of omni jobs have none.
+    pub fn number(&self) -> Option<u32> {
+        self.meta.get(volume_meta::NUMBER)?.parse().ok()
+    }
+
+    /// Returns the short name of the job to which the volume belongs, such as `web.2`.
+    pub fn owner(&self) -> Option<String> {
+        let is_retired = self.state == VolumeState::Destroyed || self.decommissioned_at.is_some_and(GoTime::is_set);
+        let number = self.number().filter(|number| *number != DETACHED && !is_retired)?;
+        Some(super::job::job_name(&self.job_type, number))
+    }
+}
+
+/// The key in a one-off job's metadata that lets it mount volumes beside the job that owns them.
+pub const SHARES_VOLUMES: &str = "flynn-controller.shares_volumes";
+
+/// A path at which each job of a process type has a volume, in every release of the app.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VolumeMount {
+    pub job_type: String,
+    pub path: String,
+    /// 0 means unlimited.
+    pub size_bytes: i64,
+}
+
+impl VolumeMount {
+    /// Returns the key of a release's metadata under which the controller passes a mount's size to the scheduler.
+    pub fn size_key(job_type: &str, path: &str) -> String {
+        format!("volume-size.{job_type}.{path}")
+    }
+}
+
+/// A read-only copy of a volume. It stays on the host where it was taken.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VolumeSnapshot {
+    pub id: String,
+    #[serde(rename = "volume")]
+    pub volume_id: String,
+    pub host_id: String,
+    pub created_at: GoTime,
 }
 
 /// A destination for the logs of all hosts. In a stream, a sink without `config` was deleted.

@@ -3,6 +3,7 @@
 pub mod attach;
 mod config;
 mod event;
+pub mod exec;
 mod job;
 pub mod resumable;
 mod sink;

@@ -36,6 +36,8 @@ pub(super) fn endpoints() -> Endpoints {
         .delete("/apps/{app}", "Delete an app and its objects (asynchronous)", delete)
         .post("/apps/{app}/meta", "Change an app", update)
         .request::<App>()
+        .put("/apps/{app}/name", "Rename an app, and add the route for its new name", rename)
+        .request::<App>()
         .post("/apps/{app}/push", "An app, if the caller may push to it", read)
         .post("/apps/{app}/gc", "Delete old releases of an app (asynchronous)", collect_garbage)
 }
@@ -59,6 +61,10 @@ async fn create(State(api): State<ApiState>, Input(mut app): Input<App>) -> Resu
         app.name = generate_name(&api, &mut change).await?;
     }
     check_default_domain(&api, &mut change, &app).await?;
+    if store::app::is_service_prefix_taken(change.sql(), app.service_prefix()).await? {
+        // A renamed app still has the services of this name.
+        app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), format!("{:.50}-{:.6}", app.name, app.id));
+    }
     let created = store::app::insert(change.sql(), &app).await.map_err(|err| {
         if err.is_constraint("apps_name_idx") {
             already_exists(format!("application \"{}\" already exists", app.name))
@@ -72,8 +78,8 @@ async fn create(State(api): State<ApiState>, Input(mut app): Input<App>) -> Resu
     })?;
     change.emit(event(&created).op(Op::Create));
     change.commit().await?;
-    if let Some(domain) = route::default_domain(&api, &created) {
-        let route = route::create_default(&api, &created, domain).await;
+    if route::default_domain(&api, &created).is_some() {
+        let route = route::create_default(&api, &created).await;
         let _ = route.inspect_err(
             |err| warn!(%err, app = created.name, "cannot create the app's default route: add it with flynn route add"),
         );
@@ -161,7 +167,13 @@ async fn update(
             return Err(forbidden("changing the system app flags requires a cluster key"));
         }
         guard.check_meta(change.sql(), &app, &input.meta).await?;
+        if input.meta.get(app_meta::MIN_UPTIME).is_some_and(|seconds| seconds.parse::<u16>().is_err()) {
+            return Err(invalid("", format!("{} must be a number of seconds, such as 5", app_meta::MIN_UPTIME)));
+        }
+        let prefix = app.meta.remove_entry(app_meta::SERVICE_PREFIX);
         app.meta = input.meta;
+        app.meta.remove(app_meta::SERVICE_PREFIX);
+        app.meta.extend(prefix);
     }
     if has("deploy_timeout") {
         check_timeout(input.deploy_timeout)?;
@@ -170,6 +182,43 @@ async fn update(
     let app = store::app::update(change.sql(), &app).await?;
     change.emit(event(&app).op(Op::Update));
     change.commit().await?;
+    Ok(Json(app))
+}
+
+/// Everything else refers to the app by its id, and its services keep their names.
+async fn rename(
+    State(api): State<ApiState>,
+    Path(reference): Path<String>,
+    Extension(identity): Extension<Identity>,
+    Input(App { name, .. }): Input<App>,
+) -> Result<Json<App>> {
+    if !identity.is_admin() {
+        return Err(forbidden("renaming an app requires a cluster key"));
+    }
+    check_app_name(&name).map_err(|err| invalid("name", err.to_string()))?;
+    let mut change = api.change().await?;
+    let old = store::app::lock(change.sql(), &reference).await?;
+    if old.is_system() {
+        return Err(invalid("", format!("the platform knows the system app {} by its name", old.name)));
+    }
+    if store::app::is_name_taken(change.sql(), &name).await? {
+        return Err(already_exists(format!("application \"{name}\" already exists")));
+    }
+
+    let mut app = App { name, ..old.clone() };
+    app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), old.service_prefix().to_owned());
+    store::app::record_former_name(change.sql(), &old).await?;
+    let app = store::app::update(change.sql(), &app).await?;
+    route::add_default(&api, &mut change, &app, route::default_domain(&api, &old)).await.map_err(|err| match err {
+        Error::Api(err) if err.code == ErrorCode::Conflict => {
+            already_exists(format!("another app has the address for the name {}: remove that route first", app.name))
+        }
+        err => err,
+    })?;
+    change.emit(event(&app).op(Op::Update));
+    change.commit().await?;
+
+    api.services_changed.notify_one();
     Ok(Json(app))
 }
 

@@ -11,8 +11,10 @@ use flynn_types::error::ApiError;
 use super::release::{make_current, of_app};
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
+use crate::app_data::attachments;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
+use crate::history;
 use crate::input::{Input, ReleaseRef};
 use crate::state::ApiState;
 use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
@@ -49,6 +51,9 @@ async fn create(
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     guard.check_release(change.sql(), &app, &release).await?;
+    attachments::settle(change.sql(), &app).await?;
+    history::catch_up(change.sql(), &app).await?;
+
     let (old, deployment) = snapshot(&mut change, &app, &release).await?;
     let nothing_runs = deployment.processes.values().sum::<i64>() == 0;
     let status = if nothing_runs { DeploymentStatus::Complete } else { DeploymentStatus::Pending };
@@ -57,9 +62,14 @@ async fn create(
     let inserted = store::deployment::insert(change.sql(), &deployment, kind, nothing_runs).await;
     let deployment =
         inserted.map_err(|err| if err.is_constraint("isolate_deploys") { invalid("", IN_PROGRESS) } else { err })?;
+
     if nothing_runs {
         make_current(&mut change, &app, &release).await?;
     } else {
+        let id = DeploymentUuid::parse(&deployment.id)?;
+        if let Some(entry) = history::record_deployment(change.sql(), &app, release.uuid()?, id).await? {
+            change.log(&app.id, format!("deploying v{}: {}", entry.number, entry.description));
+        }
         Task::Deployment(task_of(&deployment)).enqueue(change.sql(), Start::Now).await?;
     }
     let event = DeploymentEvent {

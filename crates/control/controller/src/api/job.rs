@@ -1,9 +1,12 @@
 //! Jobs.
 
 mod container;
+mod log_lines;
 mod reattach;
 mod run;
+mod running;
 
+pub(crate) use run::JobPlan;
 pub(super) use run::run_for_output;
 
 use axum::Json;
@@ -42,6 +45,7 @@ pub(super) fn endpoints() -> Endpoints {
             "Reattach to a job that was run with Upgrade: flynn-attach/1",
             reattach::reattach,
         )
+        .merge(running::endpoints())
 }
 
 async fn active(State(api): State<ApiState>) -> Result<Json<Vec<Job>>> {
@@ -54,10 +58,13 @@ async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Js
     Ok(Json(store::job::of_app(&mut sql, app.uuid()?).await?))
 }
 
-/// Finds a job of this app by its UUID or by its `<host>-<uuid>` id.
+/// Finds a job of this app by its UUID or by its `<host>-<uuid>` id, or by a name such as `web.1`.
 async fn find(api: &ApiState, app: &str, job: &str) -> Result<Job> {
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
+    if let Some((kind, number)) = job.rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok()) {
+        return store::job::named(&mut sql, app.uuid()?, kind, number).await?.ok_or(Error::NotFound);
+    }
     let id =
         JobUuid::parse(job).or_else(|err| job.split_once('-').map_or(Err(err), |(_, uuid)| JobUuid::parse(uuid)))?;
     let found = store::job::find(&mut sql, id).await?;
@@ -78,6 +85,7 @@ async fn record(State(api): State<ApiState>, Input(job): Input<Job>) -> Result<J
     let release_id = ReleaseUuid(uuid("release", &job.release_id)?);
     let volumes = job.volume_ids.iter().map(|id| uuid("volumes", id)).collect::<Result<Vec<_>>>()?;
     let mut change = api.change().await?;
+    let state_before = store::job::find(change.sql(), id).await?.and_then(|job| job.state);
     let recorded = store::job::upsert(change.sql(), id, app_id, release_id, &job, &volumes).await;
     let recorded = recorded.map_err(|err| {
         let foreign = [
@@ -101,6 +109,9 @@ async fn record(State(api): State<ApiState>, Input(job): Input<Job>) -> Result<J
     let reason = stored.host_error.iter().filter(|_| is_waiting).flat_map(|reason| reason.chars());
     let unique: String = format!("{id}|{state}|").chars().chain(reason.take(MAX_REASON_LEN)).collect();
     let event = NewEvent::new(EventType::Job, id, &stored).app(app_id).unique(unique);
+    if let Some(line) = log_lines::of(change.sql(), &stored, state_before).await? {
+        change.log(&stored.app_id, line);
+    }
     change.emit(event);
     change.commit().await?;
     Ok(Json(stored))
@@ -132,7 +143,7 @@ async fn host_of(api: &ApiState, app: &App, id: &str) -> Result<Option<Host>> {
 }
 
 /// Converts the error of a host request. The host's own API errors pass unchanged.
-pub(super) fn host_error(error: ClientError) -> Error {
+pub(crate) fn host_error(error: ClientError) -> Error {
     match error {
         ClientError::Status { error, .. } => error.into(),
         error if error.is_retryable() => ApiError::unavailable(format!("the host does not answer: {error}")).into(),

@@ -13,6 +13,7 @@ mod deployment;
 mod endpoints;
 mod event;
 mod formation;
+mod history;
 mod job;
 mod log;
 mod managed_certificate;
@@ -22,6 +23,7 @@ mod platform_guard;
 mod release;
 mod resource;
 mod route;
+mod schedule;
 mod sink;
 mod status;
 mod volume;
@@ -35,7 +37,9 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::state::ApiState;
 use endpoints::Endpoints;
+pub(crate) use job::{JobPlan, host_error};
 pub(crate) use status::HealthCheck;
+pub(crate) use volume::adopt_volumes;
 
 /// Returns all endpoints, wrapped in the authentication and CORS middleware.
 pub(crate) fn router(api: ApiState) -> Router {
@@ -57,6 +61,8 @@ fn endpoints() -> Endpoints {
         .merge(event::endpoints())
         .merge(formation::endpoints())
         .merge(job::endpoints())
+        .merge(history::endpoints())
+        .merge(schedule::endpoints())
         .merge(log::endpoints())
         .merge(managed_certificate::endpoints())
         .merge(network::endpoints())

@@ -18,8 +18,10 @@ use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
+use crate::app_data::{AppData, attachments};
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
+use crate::history;
 use crate::input::{Input, ReleaseRef};
 use crate::state::ApiState;
 use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, ReleaseUuid};
@@ -27,7 +29,11 @@ use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, Re
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/releases", "All releases, newest first", list)
-        .post("/releases", "Create a release; ?restored=true keeps the privileges that it had elsewhere", create)
+        .post(
+            "/releases",
+            "Create a release (?description=); ?restored=true keeps the privileges that it had elsewhere",
+            create,
+        )
         .request::<Release>()
         .get("/releases/{id}", "A release", read)
         .get("/apps/{app}/releases", "Releases of an app, newest first", list_of_app)
@@ -65,7 +71,7 @@ async fn create(
     let artifacts =
         release.artifact_ids.iter().map(|id| uuid("artifacts", id).map(ArtifactUuid)).collect::<Result<Vec<_>>>()?;
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app_id.to_string()).await.map_err(|err| match err {
+    let app = store::app::lock(change.sql(), &app_id.to_string()).await.map_err(|err| match err {
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
@@ -93,6 +99,10 @@ async fn create(
             err
         }
     })?;
+    history::catch_up(change.sql(), &app).await?;
+    if let Some(description) = parameters.get("description").filter(|text| !text.is_empty()) {
+        store::history::set_description(change.sql(), id, description).await?;
+    }
     let created = store::release::get(change.sql(), id).await?;
     change.emit(NewEvent::new(EventType::Release, id, &created).app(app_id));
     change.commit().await?;
@@ -145,7 +155,8 @@ fn normalized(mut release: Release) -> Result<Release> {
 async fn current(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Release>> {
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?))
+    let release = store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?;
+    Ok(Json(AppData::of(&mut sql, &app).await?.add_to(release)))
 }
 
 async fn set_current(
@@ -182,6 +193,12 @@ pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<R
 
 /// Sets the app's current release and emits the event.
 pub(super) async fn make_current(change: &mut Change, app: &App, release: &Release) -> Result<()> {
+    attachments::settle(change.sql(), app).await?;
+    history::catch_up(change.sql(), app).await?;
+    if let Some(entry) = history::record_switch(change.sql(), app, release.uuid()?).await? {
+        change.log(&app.id, format!("v{} is the current release", entry.number));
+    }
+
     let prev_release = current_of(change.sql(), app).await?;
     store::app::set_release(change.sql(), app.uuid()?, release.uuid()?).await?;
     let data = AppRelease { prev_release, release: Some(release.clone()) };

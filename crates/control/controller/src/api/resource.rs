@@ -4,19 +4,20 @@ mod provision;
 mod usage;
 
 use axum::Json;
-use axum::extract::{Path, State};
-use flynn_types::controller::{EventType, Provider, Resource, ResourceReq};
+use axum::extract::{Path, Query, State};
+use flynn_types::controller::{App, EventType, Provider, Resource, ResourceAttachment, ResourceReq};
 use flynn_types::database::DatabaseLimits;
 use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
+use crate::app_data::attachments;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::state::ApiState;
-use crate::store::{self, AppUuid, HasUuid as _};
+use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -26,17 +27,22 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/providers/{provider}", "A provider", read_provider)
         .get("/resources", "All resources, newest first", list)
         .get("/apps/{app}/resources", "Resources of an app", list_of_app)
+        .get("/apps/{app}/attachments", "Resources of an app with their names, oldest first", list_attachments)
         .get("/apps/{app}/resources/{id}/usage", "Size, connections and limits of a database", usage::read)
         .put("/providers/{provider}/resources/{id}/limits", "Replace the limits of a database", usage::set_limits)
         .request::<DatabaseLimits>()
         .get("/providers/{provider}/resources", "Resources of a provider", list_of_provider)
-        .post("/providers/{provider}/resources", "Provision a resource", provision::provision)
+        .post("/providers/{provider}/resources", "Provision a resource (?as=NAME)", provision::provision)
         .request::<ResourceReq>()
         .get("/providers/{provider}/resources/{id}", "A resource", read)
         .put("/providers/{provider}/resources/{id}", "Record a resource that exists", record)
         .request::<Resource>()
         .delete("/providers/{provider}/resources/{id}", "Deprovision a resource", provision::deprovision)
-        .put("/providers/{provider}/resources/{id}/apps/{app}", "Attach a resource to an app", attach)
+        .put(
+            "/providers/{provider}/resources/{id}/apps/{app}",
+            "Attach a resource to an app (?as=NAME, ?main=true)",
+            attach,
+        )
         .delete("/providers/{provider}/resources/{id}/apps/{app}", "Detach a resource from an app", detach)
 }
 
@@ -86,6 +92,17 @@ async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Re
     Ok(Json(store::resource::of_app(&mut sql, app.uuid()?).await?))
 }
 
+async fn list_attachments(
+    State(api): State<ApiState>,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<ResourceAttachment>>> {
+    let mut change = api.change().await?;
+    let app = store::app::lock(change.sql(), &app).await?;
+    let attached = attachments::settle(change.sql(), &app).await?;
+    change.commit().await?;
+    Ok(Json(attached))
+}
+
 async fn list_of_provider(State(api): State<ApiState>, Path(provider): Path<String>) -> Result<Json<Vec<Resource>>> {
     let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
@@ -98,17 +115,17 @@ async fn read(State(api): State<ApiState>, Path((provider, id)): Path<(String, S
     Ok(Json(store::resource::get(&mut sql, store::parse_uuid(&id)?).await?))
 }
 
-/// Resolves app names or ids to ids.
-async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<AppUuid>> {
-    let mut ids = Vec::new();
+/// Finds and locks apps by their names or ids.
+async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<App>> {
+    let mut apps = Vec::new();
     for reference in references {
-        let app = store::app::get(change.sql(), reference).await.map_err(|err| match err {
+        let app = store::app::lock(change.sql(), reference).await.map_err(|err| match err {
             Error::NotFound => invalid("apps", format!("name no app: {reference}")),
             err => err,
         })?;
-        ids.push(app.uuid()?);
+        apps.push(app);
     }
-    Ok(ids)
+    Ok(apps)
 }
 
 /// Emits one event for each app, or a single one if there are no apps.
@@ -128,7 +145,8 @@ async fn store(
     id: Uuid,
     provider: &Provider,
     new: &Resource,
-    apps: &[AppUuid],
+    apps: &[App],
+    name: &str,
 ) -> Result<Resource> {
     store::resource::upsert(change.sql(), id, store::parse_uuid(&provider.id)?, new).await.map_err(|err| {
         if err.is_constraint("resources_provider_id_external_id_key") {
@@ -138,7 +156,9 @@ async fn store(
             err
         }
     })?;
-    store::resource::attach(change.sql(), id, apps).await?;
+    for app in apps {
+        attachments::attach(change.sql(), app, id, name, false).await?;
+    }
     let stored = store::resource::get(change.sql(), id).await?;
     emit(change, EventType::Resource, &stored, &stored.apps);
     Ok(stored)
@@ -156,20 +176,32 @@ async fn record(
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
     let apps = apps(&mut change, &input.apps).await?;
-    let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &input, &apps).await?;
+    let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &input, &apps, "").await?;
     change.commit().await?;
     Ok(Json(stored))
 }
 
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct AttachOptions {
+    #[serde(rename = "as")]
+    name: String,
+    main: String,
+}
+
 type Link = Path<(String, String, String)>;
 
-async fn attach(State(api): State<ApiState>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
+async fn attach(
+    State(api): State<ApiState>,
+    Query(options): Query<AttachOptions>,
+    Path((provider, id, app)): Link,
+) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
     store::resource::get(change.sql(), id).await?;
-    let app = store::app::get(change.sql(), &app).await?;
-    store::resource::attach(change.sql(), id, &[app.uuid()?]).await?;
+    let app = store::app::lock(change.sql(), &app).await?;
+    attachments::attach(change.sql(), &app, id, &options.name, options.main == "true").await?;
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::Resource, &stored, &[app.id]);
     change.commit().await?;
@@ -188,7 +220,7 @@ async fn detach(
     let app = store::app::get(change.sql(), &app).await?;
     let resource = store::resource::get(change.sql(), id).await?;
     guard.check_resource_removal(change.sql(), &app, &resource).await?;
-    if !store::resource::detach(change.sql(), id, app.uuid()?).await? {
+    if !store::attachment::detach(change.sql(), id, Some(app.uuid()?)).await? {
         return Err(Error::NotFound);
     }
     let stored = store::resource::get(change.sql(), id).await?;

@@ -2,6 +2,7 @@
 
 mod certificate;
 pub(super) mod domain;
+mod policy;
 mod rules;
 
 pub(super) use certificate::check as check_certificate;
@@ -30,6 +31,7 @@ pub(super) fn endpoints() -> Endpoints {
         .put("/apps/{app}/routes/{kind}/{id}", "Replace a route", update)
         .request::<Route>()
         .delete("/apps/{app}/routes/{kind}/{id}", "Delete a route", delete)
+        .merge(policy::endpoints())
 }
 
 async fn list_all(State(api): State<ApiState>) -> Result<Json<Vec<Route>>> {
@@ -87,6 +89,10 @@ async fn create(State(api): State<ApiState>, Path(app): Path<String>, body: RawB
 /// Creates a route of an app. `drains` is the request's `drain_backends`, if it has one.
 async fn insert(api: &ApiState, change: &mut Change, app: &App, input: Route, drains: Option<bool>) -> Result<Route> {
     let mut route = Route { parent_ref: parent_ref(app), ..input };
+    // Clients derive the default service from the app's present name.
+    if route.service == format!("{}-web", app.name) {
+        route.service = format!("{}-web", app.service_prefix());
+    }
     let pair = certificate::pair(&route)?;
     store::route::lock_all(change.sql()).await?;
     let limit = api.config.max_routes_per_app;
@@ -217,12 +223,41 @@ pub(super) fn default_domain(api: &ApiState, app: &App) -> Option<String> {
 }
 
 /// Creates the default route of a new app.
-pub(super) async fn create_default(api: &ApiState, app: &App, domain: String) -> Result<()> {
-    let mut route = Route { service: format!("{}-web", app.name), domain, drain_backends: true, ..Route::default() };
+pub(super) async fn create_default(api: &ApiState, app: &App) -> Result<()> {
     let mut change = api.change().await?;
-    if api.config.auto_tls && store::acme::config(change.sql()).await?.object.enabled {
-        route.managed_certificate_domain.clone_from(&route.domain);
-    }
-    insert(api, &mut change, app, route, Some(true)).await?;
+    add_default(api, &mut change, app, None).await?;
     change.commit().await
+}
+
+/// Adds the route for an app's name. After a rename, it has the settings and the policy of the route for `former_domain`.
+pub(super) async fn add_default(
+    api: &ApiState,
+    change: &mut Change,
+    app: &App,
+    former_domain: Option<String>,
+) -> Result<()> {
+    let Some(domain) = default_domain(api, app) else { return Ok(()) };
+    let routes = store::route::list(change.sql(), Some(&parent_ref(app))).await?;
+    if routes.iter().any(|route| route.domain == domain) {
+        return Ok(());
+    }
+
+    // Paths come along, because one of them may need a password.
+    let mut templates: Vec<_> =
+        routes.into_iter().filter(|route| Some(&route.domain) == former_domain.as_ref()).collect();
+    templates.sort_by_key(|route| route.path.len());
+    if templates.is_empty() {
+        templates.push(Route { service: format!("{}-web", app.name), ..Route::default() });
+    }
+    let policies = store::route_policy::list(change.sql(), Some(&parent_ref(app)), None).await?;
+    let is_automatic = api.config.auto_tls && store::acme::config(change.sql()).await?.object.enabled;
+    for template in templates {
+        let policy = policies.get(&template.id).cloned().unwrap_or_default();
+        let is_managed = is_automatic || !template.managed_certificate_domain.is_empty();
+        let managed_certificate_domain = if is_managed { domain.clone() } else { String::new() };
+        let route = Route { domain: domain.clone(), managed_certificate_domain, ..template.without_key() };
+        let created = insert(api, change, app, route, former_domain.is_none().then_some(true)).await?;
+        store::route_policy::set(change.sql(), store::parse_uuid(&created.id)?, &policy).await?;
+    }
+    Ok(())
 }

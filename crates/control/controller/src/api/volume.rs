@@ -1,5 +1,8 @@
 //! Volumes.
 
+mod mounts;
+mod snapshots;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use axum::Json;
@@ -7,11 +10,13 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
-use flynn_types::controller::{EventType, Volume};
+use flynn_types::controller::{App, DETACHED, EventType, Volume, VolumeState};
+use flynn_types::error::ApiError;
+use sqlx::PgConnection;
 
 use super::watch::{self, Watchable};
 use crate::api::endpoints::Endpoints;
-use crate::database::NewEvent;
+use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::events::{Filter, StoredEvent};
 use crate::input::Input;
@@ -27,6 +32,9 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/apps/{app}/volumes", "Volumes of an app", list_of_app)
         .get("/apps/{app}/volumes/{id}", "A volume", read)
         .put("/apps/{app}/volumes/{id}/decommission", "Decommission a volume", decommission)
+        .put("/apps/{app}/volumes/{id}/number/{number}", "Give a volume to the job with this number", attach)
+        .merge(mounts::endpoints())
+        .merge(snapshots::endpoints())
 }
 
 async fn list_or_stream(
@@ -111,4 +119,62 @@ async fn decommission(State(api): State<ApiState>, Path((app, id)): Path<(String
     change.emit(event(&stored));
     change.commit().await?;
     Ok(Json(stored))
+}
+
+/// Numbers the volumes of an earlier version. A controller does this before it serves.
+pub(crate) async fn adopt_volumes(mut change: Change) -> Result<()> {
+    for volume in store::volume::adopt(change.sql()).await? {
+        change.emit(event(&volume));
+    }
+    change.commit().await
+}
+
+/// Returns the volumes of an app that still have their data. Those of system apps are the platform's to manage.
+pub(super) async fn managed(sql: &mut PgConnection, app: &App) -> Result<Vec<Volume>> {
+    if app.is_system() {
+        return Err(invalid("", format!("the platform manages the volumes of the system app {}", app.name)));
+    }
+    let mut volumes = store::volume::of_app(sql, app.uuid()?).await?;
+    volumes.retain(|volume| volume.state != VolumeState::Destroyed && !volume.delete_on_stop);
+    Ok(volumes)
+}
+
+fn find<'a>(volumes: &'a [Volume], id: &str) -> Result<&'a Volume> {
+    let found = volumes.iter().find(|volume| volume.id == id);
+    found.ok_or_else(|| ApiError::object_not_found(format!("the app has no volume {id}")).into())
+}
+
+/// The scheduler restarts the job on this volume. The volume that the job had is detached, and keeps its data.
+async fn attach(
+    State(api): State<ApiState>,
+    Path((app, id, number)): Path<(String, String, String)>,
+) -> Result<Json<Volume>> {
+    let number = number.parse::<u16>().ok().map(u32::from).filter(|number| *number != DETACHED);
+    let number = number.ok_or_else(|| invalid("number", "must be the number of a job, from 1"))?;
+    let mut change = api.change().await?;
+    let app = store::app::lock(change.sql(), &app).await?;
+    let volumes = managed(change.sql(), &app).await?;
+    let volume = find(&volumes, &id)?;
+    if volume.decommissioned_at.is_some() {
+        return Err(invalid("", format!("volume {id} is decommissioned: take a snapshot of it, and restore that")));
+    }
+    if volume.job_id.is_some() && volume.number().is_some_and(|its| its != number && its != DETACHED) {
+        return Err(ApiError::conflict(format!("another job uses volume {id}: scale it down first")).into());
+    }
+
+    // In this order, the scheduler never sees the job without a volume.
+    let attached = store::volume::set_number(change.sql(), &id, number).await?;
+    change.emit(event(&attached));
+    for other in volumes.iter().filter(|other| other.id != id && other.owner() == attached.owner()) {
+        if other.path == attached.path {
+            let detached = store::volume::set_number(change.sql(), &other.id, DETACHED).await?;
+            change.emit(event(&detached));
+        } else if other.host_id != attached.host_id {
+            let text =
+                format!("the job's volume for {} is on {}: restore a snapshot instead", other.path, other.host_id);
+            return Err(ApiError::conflict(text).into());
+        }
+    }
+    change.commit().await?;
+    Ok(Json(attached))
 }

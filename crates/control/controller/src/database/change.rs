@@ -71,11 +71,13 @@ impl NewEvent {
 pub(crate) struct Change {
     transaction: Transaction<'static, Postgres>,
     events: Vec<NewEvent>,
+    /// App ids with lines for their logs.
+    log_lines: Vec<(String, String)>,
 }
 
 impl Change {
     pub(crate) async fn begin(pool: &PgPool) -> Result<Self> {
-        Ok(Self { transaction: flynn_database::begin(pool).await?, events: Vec::new() })
+        Ok(Self { transaction: flynn_database::begin(pool).await?, events: Vec::new(), log_lines: Vec::new() })
     }
 
     pub(crate) fn sql(&mut self) -> &mut PgConnection {
@@ -84,6 +86,11 @@ impl Change {
 
     pub(crate) fn emit(&mut self, event: NewEvent) {
         self.events.push(event);
+    }
+
+    /// Adds a line to an app's log once the change is committed.
+    pub(crate) fn log(&mut self, app_id: &str, text: String) {
+        self.log_lines.push((app_id.to_owned(), text));
     }
 
     pub(crate) async fn commit(mut self) -> Result<()> {
@@ -96,6 +103,11 @@ impl Change {
             let insert = insert.bind(event.unique_id).bind(event.data).bind(event.op.map(Op::as_str));
             insert.execute(&mut *self.transaction).await?;
         }
-        Ok(self.transaction.commit().await?)
+        self.transaction.commit().await?;
+
+        for (app_id, text) in self.log_lines {
+            flynn_app_log::write(&app_id, text);
+        }
+        Ok(())
     }
 }

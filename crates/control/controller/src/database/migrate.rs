@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 9] = [
+const MIGRATIONS: [(i64, &str); 11] = [
     (1000, include_str!("../../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../../migrations/1002_limits.sql")),
@@ -16,6 +16,8 @@ const MIGRATIONS: [(i64, &str); 9] = [
     (1012, include_str!("../../migrations/1012_acme_external_account.sql")),
     (1013, include_str!("../../migrations/1013_route_options.sql")),
     (1020, include_str!("../../migrations/1020_encryption.sql")),
+    (1030, include_str!("../../migrations/1030_app_data.sql")),
+    (1031, include_str!("../../migrations/1031_schedules.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -3,12 +3,12 @@
 
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, WithExternalAccount};
 use flynn_types::controller::{
-    App, DomainMigration, Formation, Job, NewJob, Provider, Release, Resource, ResourceReq, ScaleRequestEvent, Sink,
-    Strategy, Volume,
+    App, DomainMigration, Formation, HistoryEntry, Job, NewJob, Provider, Release, Resource, ResourceReq,
+    ScaleRequestEvent, Schedule, Sink, Strategy, Volume, VolumeMount,
 };
 use flynn_types::database::DatabaseLimits;
 use flynn_types::image::Artifact;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
 
 use super::schema::{Field, Kind};
 use super::{RequestBody, Rule};
@@ -32,6 +32,8 @@ const COUNTS: Kind = Kind::Map(&Kind::Number(i64::MIN, i64::MAX));
 const TAGS: Kind = Kind::Map(&TEXT_MAP);
 const RESOURCES: Kind = Kind::Map(&Kind::Object(&[("request", I64), ("limit", I64)]));
 
+const HISTORY_ENTRY: Kind =
+    Kind::Object(&[("number", I32), ("release", NAME), ("description", LONG), ("status", LONG), ("created_at", TIME)]);
 const CHECK: Kind = Kind::Object(&[
     ("type", LONG),
     ("interval", COUNT),
@@ -234,6 +236,16 @@ bodies! {
         ("terms_of_service_agreed", BOOL), ("account_key", LONG), ("has_account_key", BOOL), ("eab_kid", SHORT),
         ("eab_hmac_key", LONG), ("created_at", TIME), ("updated_at", TIME),
     ];
+    VolumeMount: [], [("job_type", NAME), ("path", SHORT), ("size_bytes", COUNT)];
+    Schedule: [], [
+        ("number", I32), ("expression", SHORT), ("time_zone", SHORT), ("args", TEXTS), ("allow_overlap", BOOL),
+        ("from_app_json", BOOL), ("next_at", TIME),
+    ];
+    RoutePolicy: [], [
+        ("redirect_to", SHORT), ("users", NAMES), ("allowed_networks", NAMES), ("compress", BOOL), ("log_requests", BOOL),
+    ];
+    RouteWithPolicy: [], [("route", Kind::Object(Route::FIELDS)), ("policy", Kind::Object(RoutePolicy::FIELDS))];
+    History: [], [("entries", Kind::List(&HISTORY_ENTRY))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];
 }
 
@@ -245,4 +257,15 @@ pub(crate) struct ReleaseRef {
     /// The deployment that switches the release. The request fails if that deployment is finished or cancelled.
     #[serde(default)]
     pub(crate) deployment: Option<String>,
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct RouteWithPolicy {
+    pub(crate) route: Route,
+    pub(crate) policy: RoutePolicy,
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct History {
+    pub(crate) entries: Vec<HistoryEntry>,
 }

@@ -1,6 +1,6 @@
 //! `apps`.
 
-use flynn_types::controller::App;
+use flynn_types::controller::{App, app_meta};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
@@ -81,10 +81,11 @@ pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<V
 /// Stores the mutable fields.
 pub(crate) async fn update(sql: &mut PgConnection, changed: &App) -> Result<App> {
     let update = sqlx::query(
-        "UPDATE apps SET strategy = $2, meta = $3, deploy_timeout = $4, updated_at = now() WHERE app_id = $1 RETURNING *",
+        "UPDATE apps SET strategy = $2, meta = $3, deploy_timeout = $4, name = $5, updated_at = now()
+         WHERE app_id = $1 RETURNING *",
     );
     let update = update.bind(changed.uuid()?).bind(&changed.strategy).bind(Json(&changed.meta));
-    Ok(app(&update.bind(changed.deploy_timeout).fetch_one(sql).await?)?)
+    Ok(app(&update.bind(changed.deploy_timeout).bind(&changed.name).fetch_one(sql).await?)?)
 }
 
 pub(crate) async fn set_release(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<()> {
@@ -103,4 +104,25 @@ pub(crate) async fn next_name_id(sql: &mut PgConnection) -> Result<u32> {
 pub(crate) async fn is_being_deleted(sql: &mut PgConnection, id: AppUuid) -> Result<bool> {
     let query = "SELECT EXISTS (SELECT FROM que_jobs WHERE job_class = 'app_deletion' AND args->>'id' = $1::text)";
     Ok(sqlx::query_scalar(query).bind(id).fetch_one(sql).await?)
+}
+
+pub(crate) async fn is_service_prefix_taken(sql: &mut PgConnection, prefix: &str) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT FROM apps WHERE deleted_at IS NULL AND coalesce(meta->>$1, name) = $2)";
+    Ok(sqlx::query_scalar(query).bind(app_meta::SERVICE_PREFIX).bind(prefix).fetch_one(sql).await?)
+}
+
+pub(crate) async fn record_former_name(sql: &mut PgConnection, app: &App) -> Result<()> {
+    let insert = sqlx::query("INSERT INTO former_app_names (app_id, name) VALUES ($1, $2)");
+    insert.bind(app.uuid()?).bind(&app.name).execute(sql).await?;
+    Ok(())
+}
+
+/// Returns the present and the former name of apps whose jobs may still run under the former one.
+pub(crate) async fn former_names_in_use(sql: &mut PgConnection) -> sqlx::Result<Vec<(String, String)>> {
+    let names = sqlx::query_as(
+        "SELECT a.name::text, n.name FROM former_app_names n JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL
+           AND EXISTS (SELECT FROM job_cache j JOIN releases r USING (release_id)
+                       WHERE j.app_id = a.app_id AND j.state NOT IN ('down', 'crashed', 'failed') AND r.created_at < renamed_at)",
+    );
+    names.fetch_all(sql).await
 }

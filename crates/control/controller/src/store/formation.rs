@@ -13,6 +13,7 @@ use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use uuid::Uuid;
 
 use super::{AppUuid, Columns as _, ReleaseUuid, all};
+use crate::app_data::AppData;
 use crate::error::Result;
 
 /// A formation, which may be deleted.
@@ -142,6 +143,7 @@ pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<StoredFormati
     let release_ids: Vec<ReleaseUuid> =
         formations.iter().filter_map(|stored| stored.formation.release_id.parse().ok()).collect();
     let apps = super::app::get_all(sql, &app_ids).await?;
+    let app_data = AppData::of_all(sql, &apps).await?;
     let apps: BTreeMap<_, _> = apps.into_iter().map(|app| (app.id.clone(), app)).collect();
     let releases = super::release::get_all_including_deleted(sql, &release_ids).await?;
     let releases: BTreeMap<_, _> = releases.into_iter().map(|release| (release.id.clone(), release)).collect();
@@ -152,7 +154,10 @@ pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<StoredFormati
     let request_ids: Vec<_> = formations.iter().filter_map(|stored| stored.pending_request).collect();
     let mut pending = pending(sql, &request_ids).await?;
     let expanded = formations.into_iter().map(|StoredFormation { formation, deleted, .. }| {
-        let release = releases.get(&formation.release_id).cloned();
+        let mut release = releases.get(&formation.release_id).cloned();
+        if let Some(data) = app_data.get(&formation.app_id) {
+            release = release.map(|release| data.add_to(release));
+        }
         ExpandedFormation {
             app: apps.get(&formation.app_id).cloned(),
             artifacts: artifacts_of(release.as_ref(), &artifacts),

@@ -1,6 +1,6 @@
 //! `job_cache` and `job_volumes`.
 
-use flynn_types::controller::{Job, JobState};
+use flynn_types::controller::{JOB_NUMBER, Job, JobState};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
@@ -55,6 +55,16 @@ fn job(row: &PgRow) -> sqlx::Result<Job> {
 
 pub(crate) async fn find(sql: &mut PgConnection, id: JobUuid) -> Result<Option<Job>> {
     let row = sqlx::query(select!("job_id = $1")).bind(id).fetch_optional(sql).await?;
+    Ok(row.as_ref().map(job).transpose()?)
+}
+
+/// Returns the job that runs under this name, or else the last one that did.
+pub(crate) async fn named(sql: &mut PgConnection, app_id: AppUuid, kind: &str, number: &str) -> Result<Option<Job>> {
+    let row = sqlx::query(select!(
+        "app_id = $1 AND coalesce(nullif(process_type, ''), 'run') = $2 AND meta->>$3 = $4
+         ORDER BY state = 'up' DESC, cluster_id <> '' DESC, created_at DESC LIMIT 1"
+    ));
+    let row = row.bind(app_id).bind(kind).bind(JOB_NUMBER).bind(number).fetch_optional(sql).await?;
     Ok(row.as_ref().map(job).transpose()?)
 }
 

@@ -3,18 +3,23 @@
 pub(crate) mod acme;
 pub(crate) mod app;
 pub(crate) mod artifact;
+pub(crate) mod attachment;
 pub(crate) mod cluster;
 pub(crate) mod deployment;
 pub(crate) mod event;
 pub(crate) mod formation;
+pub(crate) mod history;
 mod id;
 pub(crate) mod job;
 pub(crate) mod managed_certificate;
 pub(crate) mod release;
 pub(crate) mod resource;
 pub(crate) mod route;
+pub(crate) mod route_policy;
+pub(crate) mod schedule;
 pub(crate) mod sink;
 pub(crate) mod volume;
+pub(crate) mod volume_mount;
 
 use chrono::{DateTime, Utc};
 use flynn_types::time::GoTime;

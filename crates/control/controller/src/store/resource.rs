@@ -1,4 +1,4 @@
-//! `providers`, `resources` and `app_resources`.
+//! `providers` and `resources`.
 
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::{Provider, Resource};
@@ -51,7 +51,7 @@ macro_rules! select {
     };
 }
 
-fn resource(row: &PgRow) -> sqlx::Result<Resource> {
+pub(super) fn resource(row: &PgRow) -> sqlx::Result<Resource> {
     let apps: Vec<AppUuid> = row.try_get("app_ids")?;
     Ok(Resource {
         id: row.id("resource_id")?,
@@ -98,23 +98,8 @@ pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, 
     Ok(())
 }
 
-pub(crate) async fn attach(sql: &mut PgConnection, id: Uuid, apps: &[AppUuid]) -> Result<()> {
-    let link = sqlx::query(
-        "INSERT INTO app_resources (app_id, resource_id) SELECT app_id, $1 FROM unnest($2::uuid[]) app_id
-         ON CONFLICT (app_id, resource_id) DO UPDATE SET deleted_at = NULL",
-    );
-    link.bind(id).bind(apps).execute(sql).await?;
-    Ok(())
-}
-
-/// Returns `false` if the resource was not attached to the app.
-pub(crate) async fn detach(sql: &mut PgConnection, id: Uuid, app_id: AppUuid) -> Result<bool> {
-    let unlink = sqlx::query("DELETE FROM app_resources WHERE resource_id = $1 AND app_id = $2");
-    Ok(unlink.bind(id).bind(app_id).execute(sql).await?.rows_affected() > 0)
-}
-
 pub(crate) async fn delete(sql: &mut PgConnection, id: Uuid) -> Result<()> {
     sqlx::query("UPDATE resources SET deleted_at = now() WHERE resource_id = $1").bind(id).execute(&mut *sql).await?;
-    sqlx::query("DELETE FROM app_resources WHERE resource_id = $1").bind(id).execute(sql).await?;
+    super::attachment::detach(sql, id, None).await?;
     Ok(())
 }

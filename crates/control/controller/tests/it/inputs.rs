@@ -179,6 +179,27 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             json!({ "type": "http", "domain": "b.example.com", "service": "b" }),
         ),
         ("put", "/apps/{app}/routes/{kind}/{id}", format!("/apps/shop/routes/http/{id}"), route),
+        ("put", "/apps/{app}/history", "/apps/other/history".into(), json!({})),
+        (
+            "put",
+            "/apps/{app}/name",
+            format!("/apps/{}/name", controller.app("other").await.id),
+            json!({ "name": "other" }),
+        ),
+        ("post", "/apps/{app}/route-policies", "/apps/shop/route-policies".into(), json!({})),
+        ("put", "/apps/{app}/route-policies/{id}", format!("/apps/shop/route-policies/{id}"), json!({})),
+        (
+            "post",
+            "/apps/{app}/schedules",
+            "/apps/shop/schedules".into(),
+            json!({ "expression": "@daily", "args": ["a"] }),
+        ),
+        (
+            "put",
+            "/apps/{app}/volume-mounts",
+            "/apps/shop/volume-mounts".into(),
+            json!({ "job_type": "web", "path": "/data" }),
+        ),
         ("post", "/sinks", "/sinks".into(), json!({ "kind": "syslog", "config": {} })),
         ("put", "/volumes/{id}", format!("/volumes/{}", volume.id), serde_json::to_value(&volume).unwrap()),
         ("put", "/domain", "/domain".into(), json!({ "old_domain": "example.com", "domain": "example.net" })),
@@ -278,7 +299,14 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 9] = [
+const BODILESS: [&str; 16] = [
+    "/apps/{app}/jobs/{job}/exec",
+    "/apps/{app}/jobs/{job}/restart",
+    "/apps/{app}/releases/{id}/failure",
+    "/apps/{app}/schedules/{number}/runs",
+    "/apps/{app}/snapshots/{id}/copy",
+    "/apps/{app}/volumes/{id}/number/{number}",
+    "/apps/{app}/volumes/{id}/snapshots",
     "/network/allowed-networks/{network}",
     "/network/isolation",
     "/network/links/{app}/{target}",

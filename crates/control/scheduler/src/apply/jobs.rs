@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flynn_types::controller::JOB_NUMBER;
 use flynn_types::host::JobStatus;
 use flynn_types::id::{HostId, JobUuid};
 
@@ -23,6 +24,8 @@ const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// An accepted stop request is repeated at this interval until the job exits.
 const STOP_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const STOP_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A restart is given up this long after its client has last asked for it, so that a replacement that never starts goes away.
+const RESTART_REQUEST_TTL: Duration = Duration::from_secs(10);
 
 impl World {
     pub(super) fn host_job(&mut self, id: &HostId, report: &JobReport, now: Time) {
@@ -66,6 +69,16 @@ impl World {
                 }
             }
         }
+    }
+
+    pub(super) fn request_restart(&mut self, uuid: JobUuid, now: Time) {
+        let Some(index) = self.uuids.get(&uuid).copied() else { return };
+        let Some(formation) = self.jobs[index].formation else { return };
+
+        let until = now + RESTART_REQUEST_TTL;
+        self.jobs[index].restart_until = Some(until);
+        self.mark_formation(formation);
+        self.set_timer(until, Timer::Formation(formation));
     }
 
     fn mark_starting(&mut self, index: JobIndex, host: HostIndex) {
@@ -127,6 +140,8 @@ impl World {
             app: key.app,
             release: key.release,
             kind: report.kind.as_str().into(),
+            number: report.adopted.meta.get(JOB_NUMBER).and_then(|number| number.parse().ok()),
+            restart_until: None,
             phase,
             waiting: None,
             restarts: 0,

@@ -37,6 +37,7 @@ impl World {
             Event::HostStream(id) => self.stream_opened(&id, now),
             Event::HostJob { host, report } => self.host_job(&host, &report, now),
             Event::HostVolume { host, event } => self.host_volume(&host, &event),
+            Event::Restart(job) => self.request_restart(job, now),
             Event::Response(response) => self.on_response(response, now),
         }
         if self.pending_comparison.is_some()

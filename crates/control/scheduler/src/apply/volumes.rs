@@ -27,9 +27,9 @@ impl World {
     /// A host has the volume.
     pub(super) fn volume_on_host(&mut self, host: &HostId, info: &VolumeInfo) {
         if let Some(existing) = self.volumes.find_mut(&info.id) {
+            existing.created_at = Some(info.created_at);
             if existing.state == VolumeState::Pending {
                 existing.state = VolumeState::Created;
-                existing.created_at = Some(info.created_at);
                 self.touch_volume(&info.id);
             }
             return;
@@ -40,9 +40,13 @@ impl World {
         self.retry_waiting();
     }
 
-    /// Applies the controller's record. It adds the decommission time, and the volumes of unreachable hosts.
+    /// Applies the controller's record. It adds the job number, the decommission time, and the volumes of unreachable hosts.
     pub(super) fn volume_record(&mut self, record: &Record) {
         if let Some(existing) = self.volumes.find_mut(&record.id) {
+            if record.number().is_some() && existing.number != record.number() {
+                existing.number = record.number();
+                self.dirty.formations.extend(self.apps.get(&existing.app).into_iter().flatten());
+            }
             if existing.decommissioned_at.is_none() && record.decommissioned_at.is_some() {
                 existing.decommissioned_at = record.decommissioned_at;
                 self.retry_waiting();

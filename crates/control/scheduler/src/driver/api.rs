@@ -1,25 +1,26 @@
-//! The scheduler's HTTP API: health and debug state.
+//! The scheduler's HTTP API: health, debug state, restarts of jobs, and hosts for one-off jobs.
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::Method;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_types::error::ApiError;
+use flynn_types::id::HostId;
 use serde_json::json;
 
 use super::Handle;
+use crate::Event;
 
 fn endpoints(version: &str) -> Endpoints<Handle> {
     // Always healthy: the scheduler retries everything that it cannot do now.
     let status = json!({ "data": { "status": "healthy", "version": version } });
-    Endpoints::default().route(Method::GET, "/.well-known/status", Allow::Anyone, async move || Json(status)).route(
-        Method::GET,
-        "/debug/state",
-        Allow::Hosts,
-        state,
-    )
+    Endpoints::default()
+        .route(Method::GET, "/.well-known/status", Allow::Anyone, async move || Json(status))
+        .route(Method::GET, "/debug/state", Allow::Hosts, state)
+        .route(Method::POST, "/jobs/{job}/restart", Allow::HOST_CONTROLLERS, restart)
+        .route(Method::GET, "/placement/{memory}", Allow::HOST_CONTROLLERS, placement)
 }
 
 /// Returns the routes. The health endpoint reports `version`.
@@ -37,4 +38,14 @@ async fn state(State(handle): State<Handle>) -> Response {
         Some(state) => Json(state).into_response(),
         None => Failure(ApiError::unavailable("the scheduler is shutting down")).into_response(),
     }
+}
+
+async fn restart(State(handle): State<Handle>, Path(job): Path<String>) -> Result<(), Failure> {
+    let job = job.parse().map_err(|_| ApiError::validation("job", "must be a UUID"))?;
+    handle.send(Event::Restart(job)).await;
+    Ok(())
+}
+
+async fn placement(State(handle): State<Handle>, Path(memory): Path<i64>) -> Json<Vec<HostId>> {
+    Json(handle.placement(memory).await.unwrap_or_default())
 }

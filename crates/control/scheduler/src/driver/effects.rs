@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use flynn_controller_client::{Client as Controller, ClientError};
 use flynn_host_client::Client as Host;
+use flynn_types::controller::VolumeMount;
 use flynn_types::controller::{ScaleRequest, ScaleRequestEvent, ScaleRequestState, volume_meta};
 use flynn_types::host::{SinkInfo, SinkKind, TERM_HEADER, VolumeInfo};
 use flynn_types::id::{HostId, JobId, JobUuid};
@@ -207,7 +208,7 @@ impl Effects {
         };
         // Jobs with volumes and omni jobs start even on a draining host.
         let ignores_drain = !claims.is_empty() || world.is_omni(job);
-        let new: Vec<_> = claims.iter().filter(|claim| claim.new).map(|claim| volume_info(job, claim)).collect();
+        let new: Vec<_> = claims.iter().filter(|claim| claim.new).map(|claim| volume_info(world, job, claim)).collect();
         let limit = HOST_TIMEOUT + if new.is_empty() { Duration::ZERO } else { VOLUME_TIMEOUT };
         let fallback = respond.clone();
         let inbox = self.inbox.clone();
@@ -473,7 +474,7 @@ async fn start_error(err: &ClientError, client: &Host, id: &str) -> StartOutcome
     }
 }
 
-fn volume_info(job: &Job, claim: &VolumeClaim) -> VolumeInfo {
+fn volume_info(world: &World, job: &Job, claim: &VolumeClaim) -> VolumeInfo {
     let meta = [
         (volume_meta::APP, job.app.to_string()),
         (volume_meta::RELEASE, job.release.to_string()),
@@ -481,7 +482,12 @@ fn volume_info(job: &Job, claim: &VolumeClaim) -> VolumeInfo {
         (volume_meta::PATH, claim.path.clone()),
         (volume_meta::DELETE_ON_STOP, claim.delete_on_stop.to_string()),
     ];
-    let meta: BTreeMap<String, String> = meta.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let spec = job.formation.and_then(|index| world.formations.find(index)?.spec.as_ref());
+    let size = spec.and_then(|spec| spec.release.meta.get(&VolumeMount::size_key(&job.kind, &claim.path)));
+    let size = size.map(|bytes| (volume_meta::SIZE, bytes.clone()));
+    let number = claim.number.map(|number| (volume_meta::NUMBER, number.to_string()));
+    let meta: BTreeMap<String, String> =
+        meta.into_iter().chain(number).chain(size).map(|(key, value)| (key.to_owned(), value)).collect();
     VolumeInfo { id: claim.id.clone(), meta, ..VolumeInfo::default() }
 }
 

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_types::discoverd::Instance;
+use flynn_types::id::HostId;
 use flynn_types::secret::Secret;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -60,6 +61,16 @@ pub struct Config {
 pub struct Handle(mpsc::Sender<Input>);
 
 impl Handle {
+    async fn placement(&self, memory: i64) -> Option<Vec<HostId>> {
+        let (response, hosts) = oneshot::channel();
+        self.0.send(Input::Placement { memory, response }).await.ok()?;
+        hosts.await.ok()
+    }
+
+    async fn send(&self, event: Event) {
+        let _ = self.0.send(Input::Event(Box::new(event))).await; // closed at shutdown
+    }
+
     /// Returns the body of `GET /debug/state`, or `None` if the scheduler has shut down.
     pub async fn state(&self) -> Option<Value> {
         let (sender, response) = oneshot::channel();
@@ -71,6 +82,7 @@ impl Handle {
 enum Input {
     Event(Box<Event>),
     State(oneshot::Sender<Value>),
+    Placement { memory: i64, response: oneshot::Sender<Vec<HostId>> },
 }
 
 /// The event queue, and the tasks that send to it.
@@ -217,6 +229,7 @@ impl Driver {
                     self.effects.set_term(leading);
                 }
             }
+            Input::Placement { memory, response } => drop(response.send(self.world.hosts_for_one_off_job(memory, now))),
             Input::State(sender) => drop(sender.send(debug_state::state(&self.world, &self.config.job_id))),
         }
     }

@@ -1,9 +1,9 @@
 //! A plan under construction. Later decisions take the earlier ones into account.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use flynn_types::id::JobUuid;
+use flynn_types::id::{AppId, JobUuid};
 
 use super::place::Placer;
 use crate::action::Action;
@@ -20,15 +20,24 @@ pub(super) struct Draft<'a> {
     placer: Option<Placer>,
     /// Volumes that this plan has assigned.
     pub(super) claimed_volumes: HashSet<String>,
+    /// The apps, types and numbers whose volumes this plan has assigned, with the reason why other jobs must wait for them.
+    pub(super) claimed_numbers: HashMap<(Arc<AppId>, Arc<str>, u32), Reason>,
     /// Hosts whose volumes this plan has given to a type that is replaced host by host.
     pub(super) reserved_hosts: BTreeSet<(FormationIndex, Arc<str>, HostIndex)>,
     /// Formations with a job on its way from a draining host to another.
     moving: Option<BTreeSet<FormationIndex>>,
 }
 
+/// A job that this plan creates.
+pub(super) struct NewJob {
+    pub(super) job: JobUuid,
+    pub(super) number: Option<u32>,
+}
+
 /// A job to be placed: one that is pending, or one that this plan creates.
 pub(super) struct Candidate<'a> {
     pub(super) job: JobUuid,
+    pub(super) number: Option<u32>,
     pub(super) avoid: &'a [flynn_types::id::HostId],
     /// Why it was not placed before.
     pub(super) waiting: Option<&'a Reason>,
@@ -44,6 +53,7 @@ impl<'a> Draft<'a> {
             ids,
             placer: None,
             claimed_volumes: HashSet::new(),
+            claimed_numbers: HashMap::new(),
             reserved_hosts: BTreeSet::new(),
             moving: None,
         }
@@ -64,7 +74,7 @@ impl<'a> Draft<'a> {
     pub(super) fn candidate(&self, job: crate::world::JobIndex) -> Option<Candidate<'a>> {
         let job = &self.world.jobs[job];
         let due = matches!(job.phase, Phase::Pending { not_before } if not_before <= self.now);
-        due.then(|| Candidate { job: job.uuid, avoid: &job.avoid, waiting: job.waiting.as_ref() })
+        due.then(|| Candidate { job: job.uuid, number: job.number, avoid: &job.avoid, waiting: job.waiting.as_ref() })
     }
 
     /// Returns the formations that have an extra job, which replaces one on a draining host.

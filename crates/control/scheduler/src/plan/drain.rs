@@ -1,8 +1,6 @@
 //! Moves jobs off draining hosts, a few at a time. A job is stopped only after its replacement runs.
 
-use flynn_types::id::JobUuid;
-
-use super::draft::Draft;
+use super::draft::{Draft, NewJob};
 use crate::world::{Formation, FormationIndex, JobIndex, Phase, TypeState};
 
 /// The maximum number of formations that move a job at the same time.
@@ -31,7 +29,7 @@ impl Draft<'_> {
         desired: usize,
         jobs: &mut Vec<JobIndex>,
         evictable: &[JobIndex],
-    ) -> Vec<JobUuid> {
+    ) -> Vec<NewJob> {
         let surplus = jobs.len().saturating_sub(desired + 1);
         self.stop_surplus(jobs, surplus);
         if jobs.len() > desired {
@@ -45,11 +43,11 @@ impl Draft<'_> {
             return Vec::new(); // the job stays until another host can take it
         }
         self.moving().insert(index);
-        self.create(index, kind, 1)
+        self.create_replacement(index, kind, evictable[0])
     }
 
-    /// Stops one job on a draining host once enough others run.
-    fn evict_one(&mut self, desired: usize, jobs: &mut Vec<JobIndex>, evictable: &[JobIndex]) {
+    /// Stops one of the `evictable` jobs once enough others run.
+    pub(super) fn evict_one(&mut self, desired: usize, jobs: &mut Vec<JobIndex>, evictable: &[JobIndex]) {
         let runs = |job: &JobIndex| matches!(self.world.jobs[*job].phase, Phase::Running { .. });
         let present = evictable.iter().filter(|job| jobs.contains(job));
         let Some(victim) = present.min_by_key(|job| runs(job)).copied() else { return };

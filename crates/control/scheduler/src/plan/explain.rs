@@ -13,8 +13,15 @@ impl Draft<'_> {
     /// Reports a lasting obstacle to a scale request, once.
     pub(super) fn explain_scale(&mut self, index: FormationIndex, formation: &Formation, scale: &PendingScale) {
         let awaited = formation.types.iter().filter(|kind| scale.awaits(&kind.name));
-        // In a rolling replacement, a job waits long for its host's turn, and then briefly for the old job to stop.
-        let is_next = |job: &Job| self.world.is_omni(job) && matches!(job.waiting, Some(Reason::VolumeInUse { .. }));
+        let is_next = |job: &Job| match job.waiting {
+            // In a rolling replacement, a job waits long for its host's turn, and then briefly for the old job to stop.
+            Some(Reason::VolumeInUse { .. }) if self.world.is_omni(job) => true,
+            // An old job may take long to finish its requests.
+            Some(Reason::VolumeInUse { job: holder, .. }) => {
+                self.world.job(holder).is_none_or(|it| !it.phase.is_live())
+            }
+            _ => false,
+        };
         let mut jobs =
             awaited.flat_map(|kind| &kind.jobs).map(|job| &self.world.jobs[*job]).filter(|job| !is_next(job));
         if let Some(obstacle) = jobs.find_map(|job| obstacle(scale, job, self.now)) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use flynn_types::id::JobUuid;
 
-use super::draft::{Candidate, Draft};
+use super::draft::{Candidate, Draft, NewJob};
 use crate::action::Action;
 use crate::reason::Reason;
 use crate::time::Time;
@@ -56,13 +56,26 @@ impl<'a> Draft<'a> {
     fn ordinary_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
         let desired = self.world.guarded_count(formation, kind);
         let mut jobs = self.evict_by_tags(kind);
-        let mut new = self.create(index, kind, desired.saturating_sub(jobs.len()));
+        if kind.keeps_data() {
+            self.stop_for_restart(&mut jobs);
+        }
+        if formation.has_numbered_volumes(kind) {
+            self.stop_by_number(formation, kind, &mut jobs, desired);
+        }
+        let mut new = self.create(index, kind, &jobs, desired.saturating_sub(jobs.len()));
+
         let evictable = self.evictable(formation, kind, &jobs);
-        if evictable.is_empty() {
-            let surplus = jobs.len().saturating_sub(desired);
-            self.stop_surplus(&mut jobs, surplus);
-        } else {
+        if !evictable.is_empty() {
             new.extend(self.move_one(index, kind, desired, &mut jobs, &evictable));
+        } else {
+            match self.next_restart(&jobs).filter(|_| !kind.keeps_data()) {
+                Some(old) if jobs.len() == desired => new.extend(self.create_replacement(index, kind, old)),
+                Some(old) if jobs.len() == desired + 1 => self.evict_one(desired, &mut jobs, &[old]),
+                _ => {
+                    let surplus = jobs.len().saturating_sub(desired);
+                    self.stop_surplus(&mut jobs, surplus);
+                }
+            }
         }
         self.place_due(formation, kind, &jobs, &new);
     }
@@ -85,7 +98,16 @@ impl<'a> Draft<'a> {
         if surplus == 0 {
             return;
         }
-        let mut order: Vec<_> = jobs.iter().map(|job| (self.stop_rank(*job), *job)).collect();
+        // A lost host may return with a job whose replacement has the same number. That one goes before the highest number.
+        let mut oldest_first = jobs.clone();
+        oldest_first.sort_unstable_by_key(|job| self.world.jobs[*job].age());
+        let mut seen = std::collections::HashSet::new();
+        let mut order = Vec::new();
+        for job in oldest_first {
+            let number = self.world.jobs[job].number.map(|number| if seen.insert(number) { number } else { u32::MAX });
+            order.push((self.stop_rank(job, number), job));
+        }
+
         if surplus < order.len() {
             order.select_nth_unstable(surplus - 1);
         }
@@ -105,11 +127,10 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// Ranks a job for stopping, lowest first: blocked; pending, on a departing host or with a decommissioned
-    /// volume; starting; running. Ties go to
-    /// the newest. A job that has left its service ranks as starting, because a database peer leaves to be stopped
-    /// next.
-    fn stop_rank(&self, index: JobIndex) -> (u8, Reverse<(Time, JobUuid)>) {
+    /// Ranks a job for stopping, lowest first: blocked; pending, on a departing host or with a decommissioned volume;
+    /// starting; running. Ties go to the highest number, and then to the newest job. A job that has left its service ranks as
+    /// starting, because a database peer leaves to be stopped next.
+    fn stop_rank(&self, index: JobIndex, number: Option<u32>) -> (u8, Reverse<Option<u32>>, Reverse<(Time, JobUuid)>) {
         let job = &self.world.jobs[index];
         let departing = job.phase.host().is_some_and(|host| {
             let host = &self.world.hosts[host];
@@ -126,7 +147,7 @@ impl<'a> Draft<'a> {
             Phase::Running { .. } if !self.serves(job) => 2,
             Phase::Running { .. } | Phase::Stopping { .. } | Phase::Stopped => 3,
         };
-        (class, Reverse(job.age()))
+        (class, Reverse(number), Reverse(job.age()))
     }
 
     /// Whether a job is registered with its service, if its type has one.
@@ -136,13 +157,26 @@ impl<'a> Draft<'a> {
         !has_service || self.world.routing.is_registered(job.uuid)
     }
 
-    /// Creates `missing` jobs, the first ones as restarts of exited jobs. Returns those to place now.
-    pub(super) fn create(&mut self, formation: FormationIndex, kind: &TypeState, missing: usize) -> Vec<JobUuid> {
+    /// Creates `missing` jobs beside `existing`, the first ones as restarts of exited jobs. Returns those to place now.
+    pub(super) fn create(
+        &mut self,
+        formation: FormationIndex,
+        kind: &TypeState,
+        existing: &[JobIndex],
+        missing: usize,
+    ) -> Vec<NewJob> {
+        if missing == 0 {
+            return Vec::new();
+        }
+
+        let mut numbers = self.free_numbers(&self.world.formations[formation], kind, existing);
         let mut exits = kind.exits.iter();
         let mut due = Vec::new();
         for _ in 0..missing {
             let job = JobUuid(self.ids.next());
-            let (restarts, not_before, waiting) = match exits.next() {
+            let exit = exits.next();
+            let number = numbers.as_mut().map(|numbers| numbers.take(exit.and_then(|exit| exit.number)));
+            let (restarts, not_before, waiting) = match exit {
                 None => (0, self.now, None),
                 Some(exit) => {
                     let seconds = back_off_seconds(exit.restarts);
@@ -152,10 +186,10 @@ impl<'a> Draft<'a> {
                 }
             };
             if not_before <= self.now {
-                due.push(job);
+                due.push(NewJob { job, number });
             }
             let kind = kind.name.clone();
-            self.actions.push(Action::Create { job, formation, kind, restarts, not_before, waiting });
+            self.actions.push(Action::Create { job, formation, kind, number, restarts, not_before, waiting });
         }
         due
     }
@@ -187,8 +221,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the pending jobs that are due, and the new ones.
-    pub(super) fn candidates(&self, jobs: &[JobIndex], new: &[JobUuid]) -> Vec<Candidate<'a>> {
-        let new = new.iter().map(|job| Candidate { job: *job, avoid: &[], waiting: None });
+    pub(super) fn candidates(&self, jobs: &[JobIndex], new: &[NewJob]) -> Vec<Candidate<'a>> {
+        let new = new.iter().map(|new| Candidate { job: new.job, number: new.number, avoid: &[], waiting: None });
         jobs.iter().filter_map(|job| self.candidate(*job)).chain(new).collect()
     }
 }

@@ -5,8 +5,10 @@ mod drain;
 mod explain;
 mod formation;
 mod maintenance;
+mod numbers;
 mod omni;
 mod place;
+mod restart;
 mod rolling;
 mod volumes;
 

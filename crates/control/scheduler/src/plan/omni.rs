@@ -15,7 +15,9 @@ impl Draft<'_> {
         }
         let mut by_host: BTreeMap<HostIndex, Vec<JobIndex>> = BTreeMap::new();
         let mut unplaced = Vec::new();
-        for job in self.evict_by_tags(kind) {
+        let mut jobs = self.evict_by_tags(kind);
+        self.stop_for_restart(&mut jobs);
+        for job in jobs.iter().copied() {
             match world.jobs[job].phase.host() {
                 Some(host) => by_host.entry(host).or_default().push(job),
                 None => unplaced.push(job),
@@ -39,7 +41,7 @@ impl Draft<'_> {
         let lacking = open.len() + closed.len();
         let surplus = unplaced.len().saturating_sub(lacking);
         self.stop_surplus(&mut unplaced, surplus);
-        let new = self.create(index, kind, lacking - unplaced.len());
+        let new = self.create(index, kind, &jobs, lacking - unplaced.len());
         let mut places = open.into_iter().chain(closed);
         for candidate in self.candidates(&unplaced, &new) {
             let Some(host) = places.next() else { break };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use flynn_types::id::{HostId, JobUuid};
+use flynn_types::id::HostId;
 
-use super::draft::{Candidate, Draft};
+use super::draft::{Candidate, Draft, NewJob};
 use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
@@ -125,7 +125,7 @@ impl Placer {
 
 impl Draft<'_> {
     /// Places the jobs that are due, or records why they cannot be placed.
-    pub(super) fn place_due(&mut self, formation: &Formation, kind: &TypeState, jobs: &[JobIndex], new: &[JobUuid]) {
+    pub(super) fn place_due(&mut self, formation: &Formation, kind: &TypeState, jobs: &[JobIndex], new: &[NewJob]) {
         let candidates = self.candidates(jobs, new);
         if candidates.is_empty() {
             return;
@@ -192,5 +192,16 @@ impl Draft<'_> {
             named.push(format!("and {} more", hosts.len() - MAX_NAMED_HOSTS));
         }
         Reason::Unschedulable(named.join(", "))
+    }
+}
+
+impl World {
+    /// Returns the hosts that can take a one-off job with this much memory, the best one first.
+    pub(crate) fn hosts_for_one_off_job(&self, memory: i64, now: Time) -> Vec<HostId> {
+        let placer = Placer::new(self, now);
+        let mut hosts: Vec<_> = placer.order.iter().map(|(_, host)| *host).collect();
+        hosts.retain(|host| !placer.is_full(*host) && self.hosts[*host].size().memory >= memory);
+        hosts.sort_by_key(|host| placer.slots[host.position()].cooling);
+        hosts.into_iter().map(|host| self.hosts[host].id.clone()).collect()
     }
 }

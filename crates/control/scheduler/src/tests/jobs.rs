@@ -281,13 +281,13 @@ fn pending_and_starting_jobs_are_stopped_before_running_ones() {
         states.join(" ")
     };
     assert_eq!(states(&cluster), "pending pending starting up up");
-    let oldest = cluster.world().jobs().min_by_key(|job| job.age()).unwrap().uuid;
+    let first = cluster.world().jobs().min_by_key(|job| job.number).unwrap().uuid;
     for (count, left) in [(4, "pending starting up up"), (3, "starting up up"), (2, "up up"), (1, "up")] {
         cluster.scale("shop", "r1", &[("web", count)]);
         cluster.settle();
         assert_eq!(states(&cluster), left);
     }
-    assert_eq!(cluster.only("shop", "r1", "web").1, oldest, "of equals the newest go");
+    assert_eq!(cluster.only("shop", "r1", "web").1, first, "of equals the highest numbers go");
     cluster.scale("shop", "r1", &[("web", 0)]);
     cluster.settle();
     assert_eq!(states(&cluster), "");

@@ -256,7 +256,7 @@ fn a_free_volume_goes_to_another_release_of_the_app() {
     cluster.put(data(formation("pg", "r2", &[("db", 1)]), "db"));
     cluster.put(data(formation("other", "r1", &[("db", 1)]), "db"));
     cluster.settle();
-    assert_ne!(volumes(&cluster, "pg", "r2"), first, "the holder runs");
+    assert_eq!(cluster.count("pg", "r2", "db"), 0, "the holder runs");
     assert_ne!(volumes(&cluster, "other", "r1"), first, "another app");
     cluster.scale("pg", "r2", &[("db", 0)]);
     cluster.scale("pg", "r1", &[("db", 0)]);
@@ -402,9 +402,11 @@ fn a_job_waits_while_its_volume_moves() {
 }
 
 #[test]
-fn of_two_jobs_the_one_with_a_decommissioned_volume_is_stopped() {
+fn of_two_system_jobs_the_one_with_a_decommissioned_volume_is_stopped() {
     let mut cluster = Cluster::new(2);
-    cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
+    let mut system = data(formation("pg", "r1", &[("db", 1)]), "db");
+    system.app.as_mut().unwrap().meta.insert("flynn-system-app".into(), "true".into());
+    cluster.put(system);
     cluster.settle();
     let old = volumes(&cluster, "pg", "r1");
     decommission(&mut cluster, &old[0]);

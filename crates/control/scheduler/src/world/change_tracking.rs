@@ -111,7 +111,8 @@ impl World {
     pub(crate) fn mark_formation(&mut self, index: FormationIndex) {
         self.dirty.formations.insert(index);
         let formation = &self.formations[index];
-        if (formation.is_critical() || formation.types.iter().any(|kind| formation.is_rolling(kind)))
+        if (formation.is_critical()
+            || formation.types.iter().any(|kind| formation.is_rolling(kind) || formation.has_numbered_volumes(kind)))
             && let Some(releases) = self.apps.get(&formation.key.app)
         {
             self.dirty.formations.extend(releases);

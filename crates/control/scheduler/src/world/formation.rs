@@ -116,6 +116,7 @@ pub(crate) struct TypeState {
 pub(crate) struct Exit {
     /// The job's restart count, or 0 if it ran long enough to reset the back-off.
     pub(crate) restarts: u32,
+    pub(crate) number: Option<u32>,
     pub(crate) at: Time,
     /// The error or exit status, as text.
     pub(crate) cause: String,
@@ -126,7 +127,7 @@ pub(crate) struct Exit {
 impl Exit {
     pub(crate) fn of(job: &Job, restarts: u32, now: Time) -> Self {
         let id = job.last_host.as_ref().map(|host| job.uuid.on_host(host));
-        Self { restarts, at: now, cause: job.exit_reason(), job: id }
+        Self { restarts, number: job.number, at: now, cause: job.exit_reason(), job: id }
     }
 }
 
@@ -217,6 +218,16 @@ impl Formation {
     /// Whether jobs of the type are replaced one host at a time, each on the volume of the one before.
     pub(crate) fn is_rolling(&self, kind: &TypeState) -> bool {
         kind.omni && kind.keeps_data() && !self.is_database(&kind.name)
+    }
+
+    /// Whether jobs of the type have numbers. The platform and database clusters know their members by other means.
+    pub(crate) fn has_numbers(&self, kind: &TypeState) -> bool {
+        self.spec.as_ref().is_some_and(|spec| !spec.app.is_system()) && !self.is_database(&kind.name)
+    }
+
+    /// Whether each job of the type has the volumes of its number.
+    pub(crate) fn has_numbered_volumes(&self, kind: &TypeState) -> bool {
+        kind.keeps_data() && !kind.omni && self.has_numbers(kind)
     }
 
     /// Applies an update from the controller. Returns `false` and ignores it if it is stale or incomplete.

@@ -31,6 +31,10 @@ pub struct Job {
     pub release: Arc<ReleaseId>,
     /// Empty for one-off jobs.
     pub kind: Arc<str>,
+    /// The 2 of `web.2`. Jobs of system apps, and jobs that an earlier version started, have none.
+    pub number: Option<u32>,
+    /// A user wants the job replaced. The request expires at this time unless it is repeated.
+    pub(crate) restart_until: Option<Time>,
     pub phase: Phase,
     /// Why it does not run yet.
     pub waiting: Option<Reason>,

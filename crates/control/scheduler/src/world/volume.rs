@@ -21,6 +21,8 @@ pub struct Volume {
     pub path: String,
     pub delete_on_stop: bool,
     pub state: VolumeState,
+    /// The job number to which it belongs; see `plan::numbers`.
+    pub number: Option<u32>,
     /// The job that uses it.
     pub holder: Option<JobUuid>,
     pub decommissioned_at: Option<GoTime>,
@@ -56,7 +58,7 @@ impl Volumes {
         app: &Arc<AppId>,
         kind: &Arc<str>,
         path: &str,
-    ) -> impl Iterator<Item = &'a Volume> {
+    ) -> impl Iterator<Item = &'a Volume> + use<'a> {
         let ids = self.by_use.get(&(app.clone(), kind.clone(), path.to_owned()));
         ids.into_iter().flatten().filter_map(|id| self.by_id.get(id))
     }
@@ -118,6 +120,7 @@ impl Volume {
             path: meta(volume_meta::PATH).into(),
             delete_on_stop: meta(volume_meta::DELETE_ON_STOP) == "true",
             state: VolumeState::Created,
+            number: meta(volume_meta::NUMBER).parse().ok(),
             holder: None,
             decommissioned_at: None,
             created_at: Some(info.created_at),
@@ -136,6 +139,7 @@ impl Volume {
             path: record.path.clone(),
             delete_on_stop: record.delete_on_stop,
             state: record.state,
+            number: record.number(),
             holder: record.job_id.as_ref().and_then(|id| id.parse().ok()),
             decommissioned_at: record.decommissioned_at,
             created_at: record.created_at,

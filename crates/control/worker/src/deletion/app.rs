@@ -140,6 +140,7 @@ async fn mark_deleted(context: &Context, lease: &Lease, app: &AppId, event: NewE
         "UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL
             WHERE app_id = $1 AND deleted_at IS NULL",
         "DELETE FROM app_resources WHERE app_id = $1",
+        "DELETE FROM schedules WHERE app_id = $1",
     ];
     for statement in mark {
         sqlx::query(statement).bind(app.uuid()).execute(&mut *transaction).await?;

@@ -48,6 +48,7 @@ fn exchanged_event(event: Event) -> Event {
                 cancelled: false,
                 peers,
                 preflight_passed: true,
+                has_stayed_up: true,
             })
         }
         Event::Down(down) => Event::Down(DownJob { release: down.release.other(), ..down }),

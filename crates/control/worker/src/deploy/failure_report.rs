@@ -46,5 +46,11 @@ async fn describe_missing_jobs(driver: &Driver) -> Vec<String> {
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         format!("a {} job is {}{reason}", job.kind, job.state)
     };
-    missing.iter().map(text).collect()
+    let mut details: Vec<_> = missing.iter().map(text).collect();
+
+    if let Some(job) = missing.iter().find(|job| job.state == "starting") {
+        let warnings = driver.controller.startup_warnings(deployment.app.as_str(), &job.id);
+        details.extend(tokio::time::timeout(LOOKUP_TIMEOUT / 2, warnings).await.into_iter().flatten().flatten());
+    }
+    details
 }

@@ -18,6 +18,7 @@ mod state_machine_driver;
 mod strategy_selection;
 #[cfg(test)]
 mod tests;
+mod uptime_check;
 
 use std::sync::Arc;
 
@@ -76,7 +77,17 @@ async fn plan_and_run(
     let pool = context.pool.clone();
     let controller = context.controller.clone();
     let subscription = context.notifications.subscribe();
-    let driver =
-        Driver { pool, controller, lease, stop, subscription, deployment, plan, cluster, preflight_passed: false };
+    let driver = Driver {
+        pool,
+        controller,
+        lease,
+        stop,
+        subscription,
+        deployment,
+        plan,
+        cluster,
+        preflight_passed: false,
+        has_stayed_up: false,
+    };
     driver.run(failure.or(given_up)).await
 }

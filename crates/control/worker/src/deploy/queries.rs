@@ -1,6 +1,7 @@
 //! The SQL queries of a deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use flynn_database::tasks::{Start, Task};
@@ -46,6 +47,8 @@ impl Deployment {
             rollout,
             database: None,
             rolling: BTreeSet::new(),
+            exclusive: BTreeSet::new(),
+            min_uptime: Duration::ZERO,
             is_rollback: false,
             counts: self.counts.clone(),
             types: self.types.iter().cloned().collect(),
@@ -124,10 +127,11 @@ pub(super) async fn database(pool: &PgPool, deployment: &Deployment) -> Result<O
     }))
 }
 
-/// Returns the types of a release that have a job on each host, with volumes that outlast it.
-pub(super) async fn omni_types_with_volumes(
+/// Returns the types of a release whose volumes outlast their jobs: either the omni types or the others.
+pub(super) async fn types_with_volumes(
     pool: &PgPool,
     release: Option<&ReleaseId>,
+    omni: bool,
 ) -> Result<BTreeSet<String>, sqlx::Error> {
     let query = sqlx::query_scalar::<_, Json<BTreeMap<String, ProcessType>>>(
         "SELECT processes FROM releases WHERE release_id = $1 AND jsonb_typeof(processes) = 'object'",
@@ -137,7 +141,22 @@ pub(super) async fn omni_types_with_volumes(
         [] => process.deprecated_data,
         volumes => volumes.iter().any(|volume| !volume.delete_on_stop),
     };
-    Ok(processes.into_iter().filter(|(_, process)| process.omni && keeps_data(process)).map(|(kind, _)| kind).collect())
+    Ok(processes
+        .into_iter()
+        .filter(|(_, process)| process.omni == omni && keeps_data(process))
+        .map(|(kind, _)| kind)
+        .collect())
+}
+
+/// Returns the types that have volumes in every release of the app.
+pub(super) async fn types_with_mounts(pool: &PgPool, app: &AppId) -> Result<Vec<String>, sqlx::Error> {
+    sqlx::query_scalar("SELECT job_type FROM volume_mounts WHERE app_id = $1").bind(app.uuid()).fetch_all(pool).await
+}
+
+pub(super) async fn app_meta(pool: &PgPool, app: &AppId) -> Result<BTreeMap<String, String>, sqlx::Error> {
+    let query =
+        sqlx::query_scalar::<_, Json<_>>("SELECT meta FROM apps WHERE app_id = $1 AND jsonb_typeof(meta) = 'object'");
+    Ok(query.bind(app.uuid()).fetch_optional(pool).await?.unwrap_or_default().0)
 }
 
 /// A process type of a release.
@@ -278,6 +297,7 @@ pub(super) async fn app_events(pool: &PgPool, app: &AppId, after: i64) -> Result
 
 /// A job of a release that is not up, and why.
 pub(super) struct MissingJob {
+    pub(super) id: String,
     pub(super) kind: String,
     pub(super) state: String,
     pub(super) reason: Option<String>,
@@ -290,7 +310,7 @@ pub(super) async fn missing_jobs(
     release: &ReleaseId,
 ) -> Result<Vec<MissingJob>, sqlx::Error> {
     let rows = sqlx::query(
-        "SELECT coalesce(process_type, '') AS kind, state, host_error FROM job_cache
+        "SELECT cluster_id, coalesce(process_type, '') AS kind, state, host_error FROM job_cache
          WHERE app_id = $1 AND release_id = $2 AND state IN ('pending', 'blocked', 'starting')
          ORDER BY process_type, created_at LIMIT 5",
     );
@@ -298,7 +318,7 @@ pub(super) async fn missing_jobs(
     let missing = rows.iter().map(|row| {
         let kind = row.try_get("kind")?;
         let state = row.try_get("state")?;
-        Ok(MissingJob { kind, state, reason: row.try_get("host_error")? })
+        Ok(MissingJob { id: row.try_get("cluster_id")?, kind, state, reason: row.try_get("host_error")? })
     });
     missing.collect()
 }

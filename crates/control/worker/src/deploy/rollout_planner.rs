@@ -2,6 +2,7 @@
 //! same.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use flynn_types::controller::{Processes, Tags};
 
@@ -40,6 +41,10 @@ pub struct Plan {
     pub database: Option<Database>,
     /// Types that the scheduler replaces one host at a time: omni types with volumes in both releases.
     pub rolling: BTreeSet<String>,
+    /// Types whose new jobs need the volumes of the old ones, and so wait until those have stopped.
+    pub exclusive: BTreeSet<String>,
+    /// How long all new jobs must stay up before the last old ones stop.
+    pub min_uptime: Duration,
     /// This plan rolls another one back, so the running jobs may be unhealthy.
     pub is_rollback: bool,
     /// The number of jobs per type when the deployment was created.
@@ -80,6 +85,8 @@ pub struct ObservedState {
     pub peers: Peers,
     /// The new release of a singleton database has started once.
     pub preflight_passed: bool,
+    /// The new jobs have stayed up for [`Plan::min_uptime`].
+    pub has_stayed_up: bool,
 }
 
 impl ObservedState {
@@ -116,6 +123,8 @@ pub enum NextStep {
     Leave(String),
     /// Check that the new release of a singleton database starts.
     Preflight,
+    /// Check that the new jobs stay up.
+    CheckUptime,
     /// Wait until the database cluster is healthy.
     Settle(NotReady),
     Done,
@@ -142,7 +151,7 @@ pub fn next(plan: &Plan, observed: &ObservedState) -> NextStep {
     {
         return step;
     }
-    if let Some(step) = start_rolling(plan, observed) {
+    if let Some(step) = start_rolling(plan, observed).or_else(|| free_volumes(plan, observed)) {
         return step;
     }
     // All-at-once never waits for old jobs to stop, even if another worker resumes it.
@@ -181,19 +190,43 @@ fn start_rolling(plan: &Plan, observed: &ObservedState) -> Option<NextStep> {
     })
 }
 
+/// Stops as many old jobs of [`Plan::exclusive`] as there are new jobs that wait for their volumes.
+fn free_volumes(plan: &Plan, observed: &ObservedState) -> Option<NextStep> {
+    let mut counts = Processes::new();
+    for kind in plan.exclusive.iter().filter(|kind| observed.new.count(kind) > 0) {
+        let remaining = (goal(plan, kind) - observed.new.count(kind)).max(0);
+        if observed.old.count(kind) > remaining {
+            counts.insert(kind.clone(), remaining);
+        }
+    }
+    if counts.is_empty() {
+        return None;
+    }
+    let change = Change { release: Release::Old, counts, tags: None };
+    Some(NextStep::Scale { change, scales_up: false, then: AfterScale::Continue })
+}
+
+fn needs_uptime_check(plan: &Plan, observed: &ObservedState) -> bool {
+    !plan.min_uptime.is_zero() && !observed.has_stayed_up && !observed.switched
+}
+
 fn all_at_once(plan: &Plan, observed: &ObservedState) -> NextStep {
     let goals = plan.types.iter().map(|kind| (kind.clone(), goal(plan, kind)));
     let missing = goals.filter(|(kind, goal)| observed.new.count(kind) != *goal);
     let counts: Processes = missing.collect();
     if counts.is_empty() {
-        return stop_old(observed, AfterScale::Switch);
+        return stop_old(plan, observed, AfterScale::Switch);
     }
     let scales_up = counts.iter().any(|(kind, count)| *count > observed.new.count(kind));
     scale(plan, observed, Release::New, counts, scales_up)
 }
 
 /// Stops the remaining jobs of the old release, including types that were scaled up during the deployment.
-fn stop_old(observed: &ObservedState, then: AfterScale) -> NextStep {
+fn stop_old(plan: &Plan, observed: &ObservedState, then: AfterScale) -> NextStep {
+    if needs_uptime_check(plan, observed) {
+        return NextStep::CheckUptime;
+    }
+
     let running = observed.old.counts.iter().filter(|(_, count)| **count > 0);
     let counts: Processes = running.map(|(kind, _)| (kind.clone(), 0)).collect();
     if counts.is_empty() {
@@ -206,12 +239,17 @@ fn stepwise(plan: &Plan, observed: &ObservedState, first: Release, batch: i64) -
     for (kind, total) in &plan.counts {
         let (old, new) = (observed.old.count(kind), observed.new.count(kind));
         let progress = Progress { total: *total, goal: goal(plan, kind), old, new };
+        let first = if plan.exclusive.contains(kind) { Release::New } else { first };
         if let Some((release, count)) = next_count(first, batch, progress) {
+            // The last old jobs of every type stay until one check has covered all new jobs.
+            if first == Release::New && (release, count) == (Release::Old, 0) && needs_uptime_check(plan, observed) {
+                continue;
+            }
             let scales_up = release == Release::New && count > new;
             return scale(plan, observed, release, [(kind.clone(), count)].into(), scales_up);
         }
     }
-    stop_old(observed, AfterScale::Wait)
+    stop_old(plan, observed, AfterScale::Wait)
 }
 
 /// The job counts of one process type during a rollout.
@@ -256,7 +294,9 @@ pub(super) fn scale(
             counts.entry(kind.clone()).or_insert(*count);
         }
     }
-    NextStep::Scale { change: change(plan, observed, release, counts), scales_up, then: AfterScale::Wait }
+    let needs_old_volumes = scales_up && counts.keys().any(|kind| plan.exclusive.contains(kind));
+    let then = if needs_old_volumes { AfterScale::Continue } else { AfterScale::Wait };
+    NextStep::Scale { change: change(plan, observed, release, counts), scales_up, then }
 }
 
 /// The first change of the new release's formation gives it its tags.

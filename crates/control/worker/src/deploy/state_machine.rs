@@ -53,6 +53,8 @@ pub enum Event {
     Removed,
     /// The peer has left, or the preflight check has passed.
     PeerActionDone,
+    /// The new jobs have stayed up long enough.
+    StayedUp,
     /// The effect failed permanently.
     Refused(String),
     Finished,
@@ -76,6 +78,8 @@ pub enum Effect {
     Leave(String),
     /// Check that the new release of a singleton database starts.
     Preflight,
+    /// Watch the new jobs until they have stayed up long enough, or keep exiting.
+    CheckUptime,
     Finish(Outcome),
 }
 
@@ -101,12 +105,18 @@ pub enum State {
     PeerAction,
     /// Polls the database's peers until the next one can leave safely.
     Settling(NotReady),
+    CheckingUptime,
     Switching,
     /// Stores the failure. From here on the deployment only rolls back.
     SavingFailure,
     Restoring {
         reason: String,
         request: Option<String>,
+    },
+    /// Stops the new jobs that hold the volumes for which the old release's `request` waits.
+    FreeingVolumes {
+        reason: String,
+        request: String,
     },
     /// Runs the database rollout with the releases exchanged.
     RollingBack {
@@ -189,6 +199,7 @@ pub fn step(plan: &Plan, state: State, event: Event) -> Transition {
         (State::Observing | State::Settling(_), Event::Observed(observed)) => decide(plan, &observed),
         (State::Settling(unsettled), Event::TimedOut(_)) => fail(unsettled.reason, None),
         (State::PeerAction, Event::PeerActionDone) => observe(),
+        (State::CheckingUptime, event) => step_checking_uptime(plan, event),
         (State::Scaling { scales_up, then }, Event::Requested(request)) => match then {
             AfterScale::Wait => (State::Waiting { request, scales_up }, None),
             AfterScale::Continue => observe(),
@@ -201,7 +212,15 @@ pub fn step(plan: &Plan, state: State, event: Event) -> Transition {
         (State::Switching, Event::Switched) => finish(Outcome::Complete),
         (State::Switching, Event::Cancelled) => cancelled(),
         (State::SavingFailure, Event::FailureSaved(reason)) => restore(plan, reason),
-        (State::Restoring { reason, .. }, Event::Requested(request)) => {
+        (State::Restoring { reason, .. }, Event::Requested(request)) if !plan.exclusive.is_empty() => {
+            let counts = plan.exclusive.iter().map(|kind| (kind.clone(), 0)).collect();
+            (
+                State::FreeingVolumes { reason, request },
+                Some(Effect::Scale(Change { release: Release::New, counts, tags: None })),
+            )
+        }
+        (State::Restoring { reason, .. }, Event::Requested(request))
+        | (State::FreeingVolumes { reason, request }, Event::Requested(_) | Event::Refused(_)) => {
             (State::Restoring { reason, request: Some(request) }, None)
         }
         (State::Restoring { reason, request }, event) => step_restoring(reason, request, &event),
@@ -231,6 +250,7 @@ fn decide(plan: &Plan, observed: &ObservedState) -> Transition {
         NextStep::Leave(peer) => (State::PeerAction, Some(Effect::Leave(peer))),
         NextStep::Preflight => (State::PeerAction, Some(Effect::Preflight)),
         NextStep::Settle(unsettled) => (State::Settling(unsettled), None),
+        NextStep::CheckUptime => (State::CheckingUptime, Some(Effect::CheckUptime)),
         NextStep::Done => switch(),
     }
 }
@@ -258,6 +278,19 @@ fn step_waiting(plan: &Plan, request: String, scales_up: bool, event: Event) -> 
             fail(format!("timed out waiting for scale to complete (waited {seconds} seconds)"), None)
         }
         _ => (State::Waiting { request, scales_up }, None),
+    }
+}
+
+fn step_checking_uptime(plan: &Plan, event: Event) -> Transition {
+    let seconds = plan.min_uptime.as_secs();
+    match event {
+        Event::StayedUp => observe(),
+        Event::Cancelled => cancelled(),
+        Event::Down(down) => {
+            let cause = down.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+            fail(format!("{} job failed to start: it did not stay up for {seconds} s{cause}", down.kind), Some(down))
+        }
+        _ => fail(format!("timed out waiting for the new jobs to stay up for {seconds} s"), None),
     }
 }
 

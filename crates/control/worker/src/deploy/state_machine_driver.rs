@@ -16,7 +16,8 @@ use super::database_preflight;
 use super::failure_report;
 use super::queries::{self, AppEvent, Deployment};
 use super::rollout_planner::{Change, ObservedState, Plan, Release};
-use super::state_machine::{DownJob, Effect, Event, State, Timeout, WaitCondition, start, step};
+use super::state_machine::{DownJob, Effect, Event, Outcome, State, Timeout, WaitCondition, start, step};
+use super::uptime_check;
 use crate::queue::{Lease, LeaseError, Notification, QUERY_TIMEOUT, Subscription};
 
 /// How long a rollback waits for the old jobs before it stops the new ones.
@@ -61,6 +62,8 @@ pub(super) struct Driver {
     pub(super) cluster: Option<ClusterClient>,
     /// Whether the new release of a singleton database has started once.
     pub(super) preflight_passed: bool,
+    /// Whether the new jobs have stayed up long enough. A worker that takes over checks that again.
+    pub(super) has_stayed_up: bool,
 }
 
 /// The progress of a wait for a scale request or for a database's peers.
@@ -148,6 +151,7 @@ impl Driver {
 
     async fn observe(&self) -> Result<ObservedState, Interrupted> {
         let mut observed = self.sql(|| queries::observe(&self.pool, &self.deployment)).await?;
+        observed.has_stayed_up = self.has_stayed_up;
         if let Some(cluster) = &self.cluster {
             let (old, new) = (self.deployment.old_release.as_ref(), &self.deployment.new_release);
             let peers = self.retry(|_| true, || cluster.observe(old, new)).await;
@@ -244,6 +248,11 @@ impl Driver {
                 self.preflight_passed = result.is_ok();
                 Ok(result.map_or_else(Event::Refused, |()| Event::PeerActionDone))
             }
+            Effect::CheckUptime => {
+                let event = uptime_check::run(self).await?;
+                self.has_stayed_up = event == Event::StayedUp;
+                Ok(event)
+            }
             Effect::Finish(outcome) => {
                 tracing::info!(deployment = %self.deployment.id, ?outcome, "deployment finished");
                 let finish = || async {
@@ -253,6 +262,10 @@ impl Driver {
                     }
                 };
                 self.sql(finish).await??;
+                if let Outcome::Failed(reason) = &outcome {
+                    let reason = reason.lines().next().unwrap_or_default();
+                    flynn_app_log::write(self.deployment.app.as_str(), format!("the deployment failed: {reason}"));
+                }
                 Ok(Event::Finished)
             }
         }

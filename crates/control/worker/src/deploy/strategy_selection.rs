@@ -19,15 +19,28 @@ pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<R
         Ok(plan) if plan.database.is_none() => plan,
         other => return Ok(other),
     };
-    let types = async |release: Release| {
-        queries::omni_types_with_volumes(&context.pool, deployment.release_id(release))
+    let types = async |release: Release, omni: bool| {
+        queries::types_with_volumes(&context.pool, deployment.release_id(release), omni)
             .await
             .map_err(Interrupted::Database)
     };
-    let old = types(Release::Old).await?;
-    if !old.is_empty() {
-        plan.rolling = &old & &types(Release::New).await?;
+
+    let meta = queries::app_meta(&context.pool, &deployment.app).await.map_err(Interrupted::Database)?;
+    let app = App { meta, ..App::default() };
+    if !app.is_system() {
+        plan.min_uptime = app.min_uptime();
+        plan.exclusive = &types(Release::Old, false).await? & &types(Release::New, false).await?;
+        let mounted =
+            queries::types_with_mounts(&context.pool, &deployment.app).await.map_err(Interrupted::Database)?;
+        plan.exclusive.extend(mounted);
+        plan.exclusive.retain(|kind| plan.counts.contains_key(kind) && plan.types.contains(kind));
     }
+
+    let old = types(Release::Old, true).await?;
+    if !old.is_empty() {
+        plan.rolling = &old & &types(Release::New, true).await?;
+    }
+    plan.exclusive.retain(|kind| !plan.rolling.contains(kind));
     if old.difference(&plan.rolling).any(|kind| plan.types.contains(kind)) {
         // The type is no longer omni. Started beside its old jobs, a new one would get an empty volume.
         plan.rollout = Rollout::Stepwise { first: Release::Old, batch: 1 };

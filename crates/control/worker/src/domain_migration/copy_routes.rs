@@ -40,6 +40,8 @@ fn route_copies(routes: &[Route], migration: &DomainMigration, certificate: &Tls
         };
         let is_managed = !route.managed_certificate_domain.is_empty();
         let copy = Route {
+            // The controller assigns a new id. This one leads to the policy.
+            id: route.id.clone(),
             kind: RouteKind::Http,
             parent_ref: route.parent_ref.clone(),
             service: route.service.clone(),
@@ -80,13 +82,17 @@ impl Migrator<'_> {
     ) -> Result<(), MigrationError> {
         let controller = &self.context.controller;
         let routes = self.retry(async || controller.routes().await).await?;
+        let policies = self.retry(async || controller.route_policies("").await).await?.unwrap_or_default();
         let readable = routes.into_iter().filter_map(|route| {
             route.inspect_err(|err| tracing::warn!(%err, "cannot read a route: not migrated")).ok()
         });
         for route in route_copies(&readable.collect::<Vec<_>>(), migration, certificate) {
             self.ensure_active().await?;
             let Some(app) = route.parent_ref.strip_prefix("controller/apps/").map(str::to_owned) else { continue };
-            match self.retry(async || controller.create_route(&app, &route).await).await {
+            match self
+                .retry(async || controller.create_route_with_policy(&app, &route, policies.get(&route.id)).await)
+                .await
+            {
                 Ok(_) => {}
                 // The app was deleted, or the route already exists.
                 Err(MigrationError::Controller(err)) if err.is_not_found() || err.status() == Some(409) => {

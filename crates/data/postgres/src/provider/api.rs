@@ -47,6 +47,10 @@ struct Env {
     database: String,
     #[serde(rename = "DATABASE_URL")]
     url: Secret,
+    #[serde(rename = "PGPORT")]
+    port: &'static str,
+    #[serde(rename = "JDBC_DATABASE_URL")]
+    jdbc_url: Secret,
 }
 
 impl Resource {
@@ -55,7 +59,12 @@ impl Resource {
         let Credentials { user, password, database } = credentials;
         let host = format!("leader.{service}.discoverd");
         let url = format!("postgres://{user}:{}@{host}:5432/{database}", password.expose()).into();
-        Self { id, env: Env { service: service.to_owned(), host, user, password, database, url } }
+        let jdbc_url =
+            format!("jdbc:postgresql://{host}:5432/{database}?user={user}&password={}", password.expose()).into();
+        Self {
+            id,
+            env: Env { service: service.to_owned(), port: "5432", jdbc_url, host, user, password, database, url },
+        }
     }
 }
 

@@ -71,6 +71,9 @@ pub(crate) async fn build(
     // A failed build's finished steps are cached too.
     build.save_cache(built.is_ok()).await;
     let (image, artifact) = built?;
+    for warning in context.config.controller.missing_volume_warnings(&context.app.id, PROCESS, &image.volumes).await {
+        context.out.print_line(&format!(" !     {warning}"));
+    }
     let result = BuildResult {
         kind: BuildKind::Container,
         process_types: [(PROCESS.to_owned(), String::new())].into(),

@@ -26,6 +26,7 @@ pub(crate) struct SourceScan {
     /// Whether the app's settings name the Dockerfile.
     pub(crate) is_dockerfile_named: bool,
     pub(crate) for_buildpacks: bool,
+    pub(crate) app_json: Option<Result<String, String>>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -74,6 +75,7 @@ impl SourceScan {
             dockerfile: dockerfile.map(|path| DockerSource::read(tar, &path, folder)),
             is_dockerfile_named: settings.dockerfile.is_some(),
             for_buildpacks: BUILDPACK_FILES.iter().any(|name| tar.contains(&folder.join(name))),
+            app_json: Some(folder.join("app.json")).filter(|path| tar.contains(path)).map(|path| tar.text(&path)),
             warnings,
         })
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use flynn_types::build::{BuildKind, BuildResult};
 use flynn_types::controller::{App, ProcessPort, ProcessType, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
+use flynn_types::resource::{APP_TEMP_DISK, ResourceType};
 
 use crate::app_settings::{HEALTH_PATH, setting};
 use crate::build::stack_images::CONTAINER;
@@ -13,6 +14,8 @@ use crate::build::stack_images::CONTAINER;
 pub(crate) const WEB: &str = "web";
 /// The process type that holds the resource limits of builds. It has no jobs.
 pub(crate) const BUILDER: &str = "slugbuilder";
+/// The process type that holds the resource limits of scheduled jobs.
+const CRON: &str = "cron";
 /// The process type that runs once before a release is deployed.
 pub(crate) const RELEASE_PHASE: &str = "release";
 /// The release metadata key that names the stack.
@@ -22,6 +25,7 @@ pub(crate) const CLONE_URL: &str = "clone_url";
 pub(crate) const BRANCH: &str = "branch";
 pub(crate) const REVISION: &str = "rev";
 pub(crate) const JOB: &str = "taffy_job";
+const HEALTH_HOST: &str = "health.host";
 /// The default port of web processes.
 const WEB_PORT: u16 = 8080;
 
@@ -67,20 +71,29 @@ pub(crate) fn next(
     let mut processes: BTreeMap<String, ProcessType> = BTreeMap::new();
     for (kind, command) in &build.process_types {
         let mut process = old_processes.get(kind).cloned().unwrap_or_default();
+        process.resources.0.entry(ResourceType::TempDisk).or_default().limit.get_or_insert(APP_TEMP_DISK);
         process.args = args(build.kind, kind, command);
         if is_web(kind) && process.service.is_empty() {
-            process.service = format!("{}-{}", app.name, kind.to_ascii_lowercase().replace('_', "-"));
+            process.service = format!("{}-{}", app.service_prefix(), kind.to_ascii_lowercase().replace('_', "-"));
             process.ports = vec![port(build.ports.first().copied().unwrap_or(WEB_PORT), &process.service)];
         }
         processes.insert(kind.clone(), process);
     }
     processes.extend(old_processes.get(BUILDER).map(|builder| (BUILDER.to_owned(), builder.clone())));
+    if let Some(limits) = old_processes.get(CRON).filter(|process| process.args.is_empty()) {
+        processes.entry(CRON.to_owned()).or_insert_with(|| limits.clone());
+    }
     let mut meta = previous.map(|release| release.meta.clone()).unwrap_or_default();
     // These describe the previous code.
     for key in [release_meta::DOCKER, release_meta::COMMIT, CLONE_URL, BRANCH, REVISION, JOB] {
         meta.remove(key);
     }
     meta.extend(changes.meta.clone());
+    // These variables change how frameworks behave, so an app that has run without them has to ask for them.
+    let is_new = previous.is_none_or(|release| release.artifact_ids.is_empty());
+    if let Some(value) = setting(app, release_meta::HEROKU_VARIABLES).or(is_new.then_some("true")) {
+        meta.insert(release_meta::HEROKU_VARIABLES.to_owned(), value.to_owned());
+    }
     // The release records the setting, so that removing it restores the default but leaves other checks alone.
     let health_path = setting(app, HEALTH_PATH);
     if (meta.remove(HEALTH_PATH).is_some() || health_path.is_some())
@@ -104,6 +117,18 @@ fn set_health_path(process: &mut ProcessType, path: Option<&str>) {
     let check = service.check.get_or_insert_default();
     check.kind = if path.is_some() { "http" } else { "tcp" }.into();
     check.path = path.unwrap_or_default().into();
+}
+
+/// Makes the check of `health.path` ask for the app's domain, because frameworks refuse requests for an address.
+pub(crate) fn set_health_host(release: &mut Release, domain: &str) {
+    let check = release.processes.get_mut(WEB).and_then(|web| web.ports.first_mut()?.service.as_mut()?.check.as_mut());
+    let Some(check) = check.filter(|_| release.meta.contains_key(HEALTH_PATH)) else { return };
+
+    // The release records our choice, so that a host that the user has set stays.
+    if check.host.is_empty() || release.meta.get(HEALTH_HOST) == Some(&check.host) {
+        domain.clone_into(&mut check.host);
+        release.meta.insert(HEALTH_HOST.to_owned(), domain.to_owned());
+    }
 }
 
 fn args(build: BuildKind, kind: &str, command: &str) -> Vec<String> {
@@ -150,16 +175,22 @@ mod tests {
         let images = vec!["runner".to_owned(), "slug".to_owned()];
         let built = build(&["web", "admin-web", "worker"]);
         let release = next(&app(), None, &changes, "heroku-24", &built, images.clone());
-        let meta = map(&[("git", "true"), ("git.commit", "c"), ("slugrunner.stack", "heroku-24")]);
+        let meta = map(&[
+            ("git", "true"),
+            ("git.commit", "c"),
+            ("heroku.variables", "true"),
+            ("slugrunner.stack", "heroku-24"),
+        ]);
         assert_eq!((release.app_id.as_str(), release.artifact_ids, release.meta), ("id", images, meta));
         let web = serde_json::json!({
             "args": ["/runner/init", "start", "web"], "service": "shop-web",
+            "resources": {"temp_disk": {"limit": 1 << 30, "request": null}},
             "ports": [{"port": 8080, "proto": "tcp",
                 "service": {"name": "shop-web", "create": true, "check": {"type": "tcp"}}}],
         });
         assert_eq!(serde_json::to_value(&release.processes["web"]).unwrap(), web);
         assert_eq!(release.processes["admin-web"].service, "shop-admin-web");
-        let worker = serde_json::json!({"args": ["/runner/init", "start", "worker"]});
+        let worker = serde_json::json!({"args": ["/runner/init", "start", "worker"], "resources": web["resources"]});
         assert_eq!(serde_json::to_value(&release.processes["worker"]).unwrap(), worker);
     }
 
@@ -188,7 +219,10 @@ mod tests {
         let job = &release.processes["job"];
         assert_eq!((web.args.len(), web.ports[0].port), (0, 3000));
         assert_eq!(job.args, ["/bin/sh", "-c", "run --all"]);
-        assert_eq!(release.meta, map(&[("git.commit", "c"), ("slugrunner.stack", "container")]));
+        assert_eq!(
+            release.meta,
+            map(&[("git.commit", "c"), ("heroku.variables", "true"), ("slugrunner.stack", "container")])
+        );
     }
 
     #[test]

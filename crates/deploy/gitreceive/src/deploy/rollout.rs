@@ -1,15 +1,14 @@
 //! Deploys a release and reports the progress to the user.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_controller_client::{Client, ClientError, event_data};
 use flynn_http::Followed;
 use flynn_types::controller::{App, DeploymentEvent, Job, JobState, Processes, Release, ScaleRequest};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::deploy::job_startup_warnings;
-use crate::deploy::next_release::WEB;
 use crate::progress_output::Output;
 
 const DEFAULT_TIMEOUT_SECS: i32 = 120;
@@ -22,7 +21,6 @@ const LAST_LINES: usize = 20;
 
 /// Texts that scripts for existing clusters look for.
 const FAILED: &str = "Error deploying app release";
-const WEB_FAILED: &str = "Initial web job failed to start";
 
 /// Why a deployment failed.
 #[derive(Debug, thiserror::Error)]
@@ -31,8 +29,9 @@ pub enum DeployError {
     Controller { operation: &'static str, source: ClientError },
     #[error("{FAILED}: {0}")]
     Failed(String),
-    #[error("{WEB_FAILED}")]
-    WebJob,
+    /// With the process type. Scripts look for this text too.
+    #[error("Initial {0} job failed to start")]
+    InitialJob(String),
     /// The timeout in seconds, and the likely reason.
     #[error("the first web job was not up within {0} s: {1}")]
     Timeout(u64, String),
@@ -77,17 +76,19 @@ pub(crate) async fn counts(
     Ok(formation.map(|formation| formation.processes))
 }
 
-/// Deploys a release and waits until it finishes. `is_first` means that the app was never scaled, so it gets one web
-/// job.
+/// Deploys a release and waits until it finishes. An app that was never scaled gets the `initial` jobs.
 pub(crate) async fn deploy(
     controller: &Client,
     app: &App,
-    is_first: bool,
+    initial: Option<&Processes>,
     next: &Release,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), DeployError> {
     out.print_line("-----> Deploying release...");
+    if let Some(notice) = controller.pause_notice(&app.id).await {
+        out.print_line(&format!("       {notice}"));
+    }
     let show = |event: &DeploymentEvent| {
         if let Some(state) = event.job_state {
             out.print_line(&format!("       {} {}", event.job_type, state.as_str()));
@@ -97,11 +98,10 @@ pub(crate) async fn deploy(
         flynn_controller_client::DeployError::Request(err) => controller_error("deploy the release")(err),
         flynn_controller_client::DeployError::Failed(reason) => DeployError::Failed(reason),
     })?;
-    if !is_first || !next.processes.contains_key(WEB) {
-        return Ok(());
-    }
-    out.print_line("=====> Scaling initial release to web=1");
-    let started = start_web(controller, app, next, out, cancelled).await;
+    let Some(initial) = initial.filter(|counts| !counts.is_empty()) else { return Ok(()) };
+    let words: Vec<_> = initial.iter().map(|(kind, count)| format!("{kind}={count}")).collect();
+    out.print_line(&format!("=====> Scaling initial release to {}", words.join(" ")));
+    let started = start_initial_jobs(controller, app, next, initial, out, cancelled).await;
     if started.is_err() {
         out.print_line("-----> WARN: scaling initial release down to web=0 due to error");
         controller.delete_formation(&app.id, &next.id).await.map_err(controller_error("stop the web job"))?;
@@ -109,11 +109,12 @@ pub(crate) async fn deploy(
     started
 }
 
-/// Scales to one web job and waits until it is up.
-async fn start_web(
+/// Scales up, and waits until the jobs have stayed up for the app's minimum uptime.
+async fn start_initial_jobs(
     controller: &Client,
     app: &App,
     release: &Release,
+    counts: &Processes,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), DeployError> {
@@ -121,21 +122,29 @@ async fn start_web(
     let request = ScaleRequest {
         app_id: app.id.clone(),
         release_id: release.id.clone(),
-        new_processes: Some(BTreeMap::from([(WEB.to_owned(), 1)])),
+        new_processes: Some(counts.clone()),
         ..ScaleRequest::default()
     };
     controller.scale(&request).await.map_err(controller_error("ask for a web job"))?;
+    let expected = usize::try_from(counts.values().sum::<i64>()).unwrap_or_default();
+    if expected == 0 {
+        return Ok(());
+    }
+
     out.print_line("-----> Waiting for initial web job to start...");
     let timeout = if app.deploy_timeout > 0 { app.deploy_timeout } else { DEFAULT_TIMEOUT_SECS };
     let timeout = Duration::from_secs(u64::try_from(timeout).unwrap_or_default());
     let mut events = controller.events(&format!("app_id={}&object_types=job", app.id), Some(newest));
     let mut starting = StartingJob { controller, app, job: String::new(), warnings: Vec::new() };
     let mut warning_poll = tokio::time::interval(WARNING_INTERVAL);
+    let mut up = BTreeSet::new();
+    let mut proven_at = Instant::now();
     let waiting = async {
         loop {
             let event = tokio::select! {
                 event = events.next() => event.map_err(controller_error("follow the web job's events"))?,
-                _ = warning_poll.tick() => {
+                () = tokio::time::sleep_until(proven_at), if up.len() >= expected => return Ok(()),
+                _ = warning_poll.tick(), if up.len() < expected => {
                     starting.show_warnings(out).await;
                     continue;
                 }
@@ -143,21 +152,25 @@ async fn start_web(
                 () = cancelled.cancelled(), if !starting.warnings.is_empty() => return Err(DeployError::Abandoned),
             };
             let Followed::Item(event) = event else { continue };
-            let Some(job) = event_data::<Job>(&event).filter(|job| job.release_id == release.id && job.kind == WEB)
+            let Some(job) =
+                event_data::<Job>(&event).filter(|job| job.release_id == release.id && counts.contains_key(&job.kind))
             else {
                 continue;
             };
             match job.state {
-                Some(JobState::Up) => return Ok(()),
+                Some(JobState::Up) => {
+                    up.insert(job.uuid);
+                    proven_at = Instant::now() + app.min_uptime();
+                }
                 Some(state) if state.is_terminal() => {
                     print_failure(controller, app, &job, out).await;
-                    return Err(DeployError::WebJob);
+                    return Err(DeployError::InitialJob(job.kind));
                 }
                 _ => starting.job = job.id,
             }
         }
     };
-    let waited = tokio::time::timeout(timeout, waiting).await;
+    let waited = tokio::time::timeout(timeout + app.min_uptime(), waiting).await;
     waited.unwrap_or_else(|_| Err(DeployError::Timeout(timeout.as_secs(), starting.reason())))?;
     out.print_line("=====> Initial web job started");
     Ok(())
@@ -178,7 +191,7 @@ impl StartingJob<'_> {
         if self.job.is_empty() {
             return;
         }
-        let warnings = job_startup_warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
+        let warnings = self.controller.startup_warnings(&self.app.id, &self.job).await.unwrap_or_default();
         for warning in warnings {
             if !self.warnings.contains(&warning) {
                 out.print_line(&format!(" !     {warning}"));
@@ -199,7 +212,7 @@ async fn print_failure(controller: &Client, app: &App, job: &Job, out: &Output) 
         out.print_line(&format!(" !     {reason}"));
     }
     if let Some(status) = job.exit_status {
-        out.print_line(&format!(" !     The web job ended with exit status {status}. Its last lines:"));
+        out.print_line(&format!(" !     The {} job ended with exit status {status}. Its last lines:", job.kind));
     }
     for line in controller.log_lines(&app.id, &job.id, LAST_LINES).await.unwrap_or_default() {
         out.print_line(&format!("       {line}"));

@@ -37,12 +37,18 @@ pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Re
     } else {
         vec![order.buildpack_url.trim().to_owned()]
     };
+    // Apps from Heroku may name a buildpack of their own for this file.
+    if dirs.app.join("Aptfile").is_file() && !named.iter().any(|name| name.contains("apt")) {
+        Buildpack { dir: dirs.buildpacks.join("apt"), detected: String::new() }.compile_and_release(dirs, hooks)?;
+    }
+
     let mut last = String::new();
     if named.is_empty() {
         let found = built_in::choose(&built_in, dirs, hooks)?;
         last.clone_from(&found.detected);
         found.compile_and_release(dirs, hooks)?;
     }
+    hooks.mark_buildpacks_as_named();
     for (index, url) in named.iter().enumerate() {
         let dir = match Location::parse(url, &built_in)? {
             Location::BuiltIn(dir) => dir,

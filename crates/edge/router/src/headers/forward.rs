@@ -26,7 +26,7 @@ pub(crate) struct Forwarded {
 /// How to treat `X-Forwarded-*` headers that a client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardedPolicy {
-    /// Append our value.
+    /// Append the address of the client, which may be a proxy.
     Append,
     /// The client is a trusted proxy: keep its values and add only missing headers.
     Trust,
@@ -56,6 +56,14 @@ pub(crate) fn rewrite_request(
         match (via.policy, headers.entry(name)) {
             (_, Entry::Vacant(entry)) => drop(entry.insert(value.clone())),
             (ForwardedPolicy::Trust, Entry::Occupied(_)) => {}
+            // Servers expect one scheme and one port. Those of a proxy that terminates TLS are the ones that the visitor used.
+            (ForwardedPolicy::Append, Entry::Occupied(mut entry)) if entry.key() != X_FORWARDED_FOR => {
+                let first = entry.get().to_str().unwrap_or_default().split(',').next().unwrap_or_default().trim();
+                let is_kept =
+                    if entry.key() == X_FORWARDED_PROTO { first == "https" } else { first.parse::<u16>().is_ok() };
+                let kept = HeaderValue::from_str(first).ok().filter(|_| is_kept);
+                entry.insert(kept.unwrap_or_else(|| value.clone()));
+            }
             (ForwardedPolicy::Append, Entry::Occupied(mut entry)) => {
                 let joined = join(entry.iter().chain([value]), b", ");
                 entry.insert(joined.unwrap_or_else(|| value.clone()));

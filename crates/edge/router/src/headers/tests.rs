@@ -45,8 +45,8 @@ fn forwarded_headers_are_appended_in_one_line() {
         ("x-forwarded-for", ""),
         ("x-forwarded-for", "7.7.7.7"),
     ]);
-    assert_eq!(value(&chained, "x-forwarded-proto"), "fakeproto, https");
-    assert_eq!(value(&chained, "x-forwarded-port"), "8080, 443");
+    assert_eq!(value(&chained, "x-forwarded-proto"), "https");
+    assert_eq!(value(&chained, "x-forwarded-port"), "8080");
     assert_eq!(value(&chained, "x-forwarded-for"), "9.9.9.9, 8.8.8.8, 7.7.7.7, 1.2.3.4");
 }
 
@@ -57,7 +57,7 @@ fn only_trusted_proxies_keep_their_forwarded_headers() {
         let map = forwarded_with(policy, &lines);
         ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-port"].map(|name| value(&map, name).to_owned())
     };
-    assert_eq!(values(ForwardedPolicy::Append), ["9.9.9.9, 1.2.3.4", "http, https", "443"]);
+    assert_eq!(values(ForwardedPolicy::Append), ["9.9.9.9, 1.2.3.4", "https", "443"]);
     assert_eq!(values(ForwardedPolicy::Trust), ["9.9.9.9", "http", "443"]);
     assert_eq!(values(ForwardedPolicy::Replace), ["1.2.3.4", "https", "443"]);
 }

@@ -28,6 +28,10 @@ pub(crate) struct RequestRecord {
 }
 
 pub(crate) struct AccessLogEntry {
+    /// The entry goes to the router's own log.
+    pub(crate) is_for_router: bool,
+    /// The app whose log gets a line.
+    pub(crate) app: Option<Arc<str>>,
     pub(crate) client: SocketAddr,
     pub(crate) host: String,
     pub(crate) method: Method,
@@ -109,6 +113,8 @@ impl Drop for RequestRecord {
 impl AccessLogEntry {
     pub(crate) fn new<B>(client: SocketAddr, service: &Arc<str>, request: &Request<B>) -> Self {
         Self {
+            is_for_router: true,
+            app: None,
             client,
             host: host(request).to_owned(),
             method: request.method().clone(),
@@ -131,6 +137,18 @@ impl AccessLogEntry {
         sent: u64,
         elapsed: Duration,
     ) {
+        if let Some(app) = &self.app {
+            let Self { method, host, path, .. } = self;
+            let (status, millis, client) = (status.as_u16(), elapsed.as_millis(), self.client.ip().to_canonical());
+            flynn_app_log::write(
+                app,
+                format!("{status} {method} {host}{path} in {millis} ms, {sent} bytes to {client}"),
+            );
+        }
+        if !self.is_for_router {
+            return;
+        }
+
         info!(
             target: "flynn_router::access",
             service = &*self.service,

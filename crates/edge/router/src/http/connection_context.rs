@@ -54,28 +54,32 @@ impl ConnectionContext {
         guard: RequestGuard,
     ) -> Response<ResponseBody> {
         let id = request_id(request.headers());
-        let no_service = || Arc::from("");
-        let is_logged = self.worker.shared.settings.access_log && !matches!(reason, Reason::Refused(_));
-        let service = route.map_or_else(no_service, |route| Arc::clone(&route.service.name));
-        let log_entry = is_logged.then(|| AccessLogEntry {
-            request_id: id.clone(),
-            ..AccessLogEntry::new(self.origin.peer, &service, request)
-        });
-        match (route, log_entry) {
-            (Some(route), log_entry) => {
-                let mut record = RequestRecord::new(&route.metrics, None, log_entry.map(Box::new));
-                record.status = reason.status();
-            }
-            (None, Some(log_entry)) => log_entry.write(reason.status(), None, 0, 0, Duration::ZERO),
-            (None, None) => {}
+        if let Some(route) = route {
+            let log_entry = self.log_entry(route, request);
+            let log_entry = log_entry.map(|entry| Box::new(AccessLogEntry { request_id: id.clone(), ..*entry }));
+            RequestRecord::new(&route.metrics, None, log_entry).status = reason.status();
+        } else if self.worker.shared.settings.access_log && !matches!(reason, Reason::Refused(_)) {
+            let log_entry = AccessLogEntry {
+                request_id: id.clone(),
+                ..AccessLogEntry::new(self.origin.peer, &Arc::from(""), request)
+            };
+            log_entry.write(reason.status(), None, 0, 0, Duration::ZERO);
         }
         self.page(reason, request.headers().get(ACCEPT), &id, guard)
     }
 
     /// Returns the request's access log entry, or `None` if the log is disabled.
     pub(super) fn log_entry(&self, route: &HttpRoute, request: &Request<Incoming>) -> Option<Box<AccessLogEntry>> {
-        let is_logged = self.worker.shared.settings.access_log;
-        is_logged.then(|| Box::new(AccessLogEntry::new(self.origin.peer, &route.service.name, request)))
+        let is_for_router = self.worker.shared.settings.access_log;
+        let app = route.app_log.as_ref().filter(|log| log.logs_requests).map(|log| Arc::clone(&log.app));
+        if !is_for_router && app.is_none() {
+            return None;
+        }
+        Some(Box::new(AccessLogEntry {
+            is_for_router,
+            app,
+            ..AccessLogEntry::new(self.origin.peer, &route.service.name, request)
+        }))
     }
 
     pub(super) fn page(

@@ -1,7 +1,7 @@
 //! Responses that the router makes itself: text, HTML for people, JSON for programs. Pure.
 
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 
 use crate::guard::Refusal;
@@ -32,6 +32,9 @@ pub(crate) enum Reason {
     TooManyRequests,
     /// Credentials for those APIs came over plain HTTP from the internet.
     CleartextKey,
+    /// The route is only for clients from other networks.
+    AddressNotAllowed,
+    PasswordRequired,
     Refused(Refusal),
     /// `OPTIONS *`
     OptionsOfRouter,
@@ -48,7 +51,8 @@ impl Reason {
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
             Self::ClientGone => StatusCode::from_u16(499).expect("499 is a status"),
             Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
-            Self::CleartextKey => StatusCode::FORBIDDEN,
+            Self::CleartextKey | Self::AddressNotAllowed => StatusCode::FORBIDDEN,
+            Self::PasswordRequired => StatusCode::UNAUTHORIZED,
             Self::NoTunnels => StatusCode::METHOD_NOT_ALLOWED,
             Self::Refused(Refusal::HeadTooLarge) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::Refused(_) => StatusCode::BAD_REQUEST,
@@ -66,6 +70,8 @@ impl Reason {
             Self::ClientGone | Self::OptionsOfRouter => "",
             Self::TooManyRequests => "Too Many Requests: try again in a minute\n",
             Self::CleartextKey => "Forbidden: send keys over HTTPS only, and rotate this one\n",
+            Self::AddressNotAllowed => "Forbidden\n",
+            Self::PasswordRequired => "Unauthorized\n",
             Self::NoTunnels => "Method Not Allowed\n",
             Self::Refused(Refusal::NoHost) => "400 Bad Request: missing required Host header",
             Self::Refused(Refusal::HeadTooLarge) => "431 Request Header Fields Too Large",
@@ -76,7 +82,7 @@ impl Reason {
     }
 
     /// Returns the error code and message for JSON and HTML responses.
-    fn code_and_message(self) -> Option<(&'static str, &'static str)> {
+    pub(super) fn code_and_message(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::NoRoute => Some(("not_found", "no app is routed at this address")),
             Self::Unavailable => Some(("service_unavailable", "the app is not answering right now")),
@@ -87,6 +93,8 @@ impl Reason {
                 Some(("ratelimited", "too many requests from this address, try again in a minute"))
             }
             Self::CleartextKey => Some(("forbidden", "send keys over HTTPS only, and rotate this one")),
+            Self::AddressNotAllowed => Some(("forbidden", "the app takes no requests from your address")),
+            Self::PasswordRequired => Some(("unauthorized", "the app needs a user name and a password")),
             Self::NoTunnels => Some(("validation_error", "this server opens no tunnels")),
             Self::Refused(Refusal::NoHost) => Some(("validation_error", "the request has no Host header")),
             Self::Refused(Refusal::HeadTooLarge) => Some(("validation_error", "the request's headers are too large")),
@@ -160,6 +168,9 @@ pub(crate) fn page(
     headers.insert(X_REQUEST_ID, request_id.clone());
     if reason == Reason::Maintenance {
         headers.insert(RETRY_AFTER, HeaderValue::from_static(MAINTENANCE_RETRY));
+    }
+    if reason == Reason::PasswordRequired {
+        headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Restricted\", charset=\"UTF-8\""));
     }
     if reason.closes() {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));

@@ -27,7 +27,7 @@ pub(crate) async fn handle_request(context: &ConnectionContext, request: Request
     let version = request.version();
     let mut response = match decide(context, &request) {
         Decision::Page(reason) => context.local_response(reason, None, &request, guard),
-        Decision::Maintenance(route) => context.local_response(Reason::Maintenance, Some(&route), &request, guard),
+        Decision::PageOfRoute(route, reason) => context.local_response(reason, Some(&route), &request, guard),
         Decision::Challenge(body) => {
             text(StatusCode::OK, body, request_id(request.headers())).map(|body| ResponseBody::page(body, guard))
         }
@@ -62,10 +62,10 @@ pub(crate) async fn handle_request(context: &ConnectionContext, request: Request
 
 enum Decision {
     Page(Reason),
-    Maintenance(Arc<HttpRoute>),
+    PageOfRoute(Arc<HttpRoute>, Reason),
     /// The response to a certificate authority's HTTP-01 challenge.
     Challenge(Bytes),
-    /// The route requires HTTPS.
+    /// The route requires HTTPS, or leads to another domain.
     Redirect(Arc<HttpRoute>, HeaderValue),
     Relay(Arc<HttpRoute>),
 }
@@ -98,16 +98,7 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
         return Decision::Challenge(body.clone());
     }
     if let Some(route) = snapshot.table.find(context.origin.port_key, &name, path) {
-        if route.maintenance {
-            return Decision::Maintenance(Arc::clone(route));
-        }
-        return match redirect_to(context, route, request, host) {
-            Some(location) => Decision::Redirect(Arc::clone(route), location),
-            None => shared
-                .platform_api
-                .check(&shared.settings, &context.origin, &route.service.name, request.headers())
-                .map_or_else(|| Decision::Relay(Arc::clone(route)), Decision::Page),
-        };
+        return decide_for_route(context, Arc::clone(route), request, host);
     }
     if path == HEALTH_PATH {
         let healthy = snapshot.synced && !shared.is_draining();
@@ -115,6 +106,37 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
     }
     shared.metrics.requests_unrouted.inc();
     Decision::Page(Reason::NoRoute)
+}
+
+fn decide_for_route(
+    context: &ConnectionContext,
+    route: Arc<HttpRoute>,
+    request: &Request<Incoming>,
+    host: &str,
+) -> Decision {
+    let (shared, origin, headers) = (&context.worker.shared, &context.origin, request.headers());
+    let policy = route.policy.as_deref();
+    if policy.is_some_and(|policy| !policy.allows_client(&shared.settings, origin.peer.ip(), headers)) {
+        return Decision::PageOfRoute(route, Reason::AddressNotAllowed);
+    }
+    if route.maintenance {
+        return Decision::PageOfRoute(route, Reason::Maintenance);
+    }
+
+    // Redirects come first, so that a browser does not send its password over plain HTTP.
+    let elsewhere =
+        || policy?.redirect(origin.is_tls(), request.uri().path_and_query().map_or("/", |path| path.as_str()));
+    if let Some(location) = redirect_to(context, &route, request, host).or_else(elsewhere) {
+        return Decision::Redirect(route, location);
+    }
+    if policy.is_some_and(|policy| !policy.allows_user(headers)) {
+        return Decision::PageOfRoute(route, Reason::PasswordRequired);
+    }
+
+    match shared.platform_api.check(&shared.settings, origin, &route.service.name, headers) {
+        Some(reason) => Decision::Page(reason),
+        None => Decision::Relay(route),
+    }
 }
 
 /// Applies the HTTP/1 checks that h2 lacks to an HTTP/2 request.

@@ -1,6 +1,8 @@
 //! The client side of HTTP: connections, requests and responses.
 
 mod access_log;
+pub(crate) mod app_log;
+mod compression;
 mod connection;
 mod connection_context;
 mod error_page;
@@ -8,6 +10,7 @@ mod handler;
 mod host_and_request_id;
 pub(crate) mod https_redirect;
 pub(crate) mod platform_api;
+pub(crate) mod policy;
 mod relay;
 mod response_body;
 mod retry;

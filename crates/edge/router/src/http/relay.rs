@@ -14,6 +14,7 @@ use crate::backend::{BackendBody, Tunnel, Upload};
 use crate::guard::RequestGuard;
 use crate::headers::{rewrite_response, wants_upgrade};
 use crate::http::access_log::{AccessLogEntry, RequestRecord};
+use crate::http::compression::{Gzip, accepts_gzip};
 use crate::http::connection_context::ConnectionContext;
 use crate::http::error_page::Reason;
 use crate::http::response_body::{RelayedBody, ResponseBody};
@@ -42,6 +43,7 @@ pub(super) async fn relay(
         true => sticky_cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
         false => None,
     };
+    let accepts_gzip = route.policy.as_ref().filter(|policy| policy.compresses).map(|_| accepts_gzip(&request));
     let (mut head, incoming) = request.into_parts();
     let request_id = rewrite_head(&mut head, context, &incoming, route.protocol);
     let upload = Upload::new(incoming, route.max_body, &settings.limits);
@@ -60,6 +62,9 @@ pub(super) async fn relay(
         Ok(result) => result,
         Err(reason) => {
             record.status = reason.status();
+            if let Some((log, (_, cause))) = route.app_log.as_ref().zip(reason.code_and_message()) {
+                log.write_error(reason.status(), cause, &request_id);
+            }
             return context.page(reason, accept.as_ref(), &request_id, guard);
         }
     };
@@ -83,7 +88,8 @@ pub(super) async fn relay(
         // The bytes after the request were not validated, so no other request may follow.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    stream_response(context, response, record, guard)
+    let gzip = accepts_gzip.and_then(|is_accepted| Gzip::start(&mut response, is_accepted));
+    stream_response(context, response, record, gzip, guard)
 }
 
 /// Attaches the record and the guard to the response body, so that they live until it is sent.
@@ -91,14 +97,15 @@ fn stream_response(
     context: &ConnectionContext,
     mut response: Response<BackendBody>,
     record: RequestRecord,
+    gzip: Option<Gzip>,
     guard: RequestGuard,
 ) -> Response<ResponseBody> {
     let Some(stall_monitor) = &context.stall_monitor else {
-        return response.map(|incoming| ResponseBody::relayed(RelayedBody::new(incoming, record), guard));
+        return response.map(|incoming| ResponseBody::relayed(RelayedBody::new(incoming, record, gzip), guard));
     };
     strip_for_http2(response.headers_mut());
     response.map(|incoming| {
-        let relayed = Rc::new(RefCell::new(RelayedBody::new(incoming, record)));
+        let relayed = Rc::new(RefCell::new(RelayedBody::new(incoming, record, gzip)));
         stall_monitor.track(&relayed);
         ResponseBody::shared(relayed, guard)
     })

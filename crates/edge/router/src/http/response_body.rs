@@ -14,6 +14,7 @@ use crate::backend::BackendBody;
 use crate::guard::RequestGuard;
 use crate::headers::strip_trailers;
 use crate::http::access_log::RequestRecord;
+use crate::http::compression::Gzip;
 
 /// Why a response is cut short.
 #[derive(Debug, thiserror::Error)]
@@ -42,14 +43,22 @@ enum Content {
 pub(crate) struct RelayedBody {
     /// `None` after an abort.
     incoming: Option<BackendBody>,
+    encoding: Encoding,
     pub(crate) record: RequestRecord,
     /// When the last frame was handed to the client, if it has not asked for another since.
     waiting_since: Option<Instant>,
 }
 
+enum Encoding {
+    Unchanged,
+    /// The encoder is gone once its last bytes are sent.
+    Gzip(Option<Gzip>),
+}
+
 impl RelayedBody {
-    pub(crate) fn new(incoming: BackendBody, record: RequestRecord) -> Self {
-        Self { incoming: Some(incoming), record, waiting_since: None }
+    pub(crate) fn new(incoming: BackendBody, record: RequestRecord, gzip: Option<Gzip>) -> Self {
+        let encoding = if gzip.is_some() { Encoding::Gzip(gzip) } else { Encoding::Unchanged };
+        Self { incoming: Some(incoming), encoding, record, waiting_since: None }
     }
 
     /// Returns since when the response has waited for the client.
@@ -70,7 +79,20 @@ impl RelayedBody {
         let Some(incoming) = &mut self.incoming else {
             return Poll::Ready(Some(Err(ResponseError::Stalled)));
         };
-        let frame = ready!(Pin::new(incoming).poll_frame(cx));
+        let frame = match &mut self.encoding {
+            Encoding::Unchanged => ready!(Pin::new(incoming).poll_frame(cx)),
+            Encoding::Gzip(None) => None,
+            Encoding::Gzip(gzip) => {
+                let compressed =
+                    match ready!(Pin::new(incoming).poll_frame(cx)).map(|frame| frame.map(Frame::into_data)) {
+                        Some(Ok(Ok(data))) => gzip.as_mut().map(|gzip| gzip.compress(&data)),
+                        Some(Err(err)) => Some(Err(err)),
+                        // Trailers would describe the body as it was before.
+                        Some(Ok(Err(_))) | None => gzip.take().map(Gzip::finish),
+                    };
+                compressed.map(|bytes| bytes.map(Frame::data))
+            }
+        };
         Poll::Ready(match frame {
             Some(Ok(mut frame)) => {
                 self.record.sent += frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -85,11 +107,15 @@ impl RelayedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.incoming.as_ref().is_some_and(Body::is_end_stream)
+        match &self.encoding {
+            Encoding::Unchanged => self.incoming.as_ref().is_some_and(Body::is_end_stream),
+            Encoding::Gzip(gzip) => gzip.is_none(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.incoming.as_ref().map_or_else(SizeHint::default, Body::size_hint)
+        let unchanged = self.incoming.as_ref().filter(|_| matches!(self.encoding, Encoding::Unchanged));
+        unchanged.map_or_else(SizeHint::default, Body::size_hint)
     }
 }
 

@@ -23,7 +23,7 @@ pub use connection_status::ControllerStatus;
 pub use endpoints::locate;
 pub use route_cache::{RouteCache, RouteCacheError};
 
-use super::{Change, Changes};
+use super::{Change, Changes, Policies};
 
 /// Maximum time between two full lists. Jitter shortens it, so that routers do not all ask at once.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
@@ -40,8 +40,15 @@ pub async fn follow(
 ) {
     let listener = changes.clone();
     let cache_writer = cache.map(RouteCache::start_writer);
-    let follower =
-        Follower { endpoints, changes, cache_writer, controller_status, last_event_id: None, list_at: Instant::now() };
+    let follower = Follower {
+        endpoints,
+        changes,
+        cache_writer,
+        controller_status,
+        policies: Policies::default(),
+        last_event_id: None,
+        list_at: Instant::now(),
+    };
     tokio::select! {
         () = follower.run() => {}
         () = listener.closed() => {}
@@ -53,6 +60,7 @@ struct Follower {
     changes: Changes,
     cache_writer: Option<route_cache::CacheWriter>,
     controller_status: Arc<ControllerStatus>,
+    policies: Policies,
     /// The last event that was forwarded.
     last_event_id: Option<i64>,
     /// When the list is to be read again.
@@ -135,7 +143,7 @@ impl Follower {
             tokio::select! {
                 () = tokio::time::sleep_until(self.list_at) => self.list(client).await?,
                 event = events.next() => match event {
-                    Some(event) => self.apply(event?).await?,
+                    Some(event) => self.apply(client, event?).await?,
                     None => return Ok(SessionEnd::StreamClosed),
                 },
             }
@@ -152,8 +160,12 @@ impl Follower {
                 Err(err) => error!(%err, "skipping an invalid route"),
             }
         }
+        // An older controller has no policies, which must not open the routes that have one.
+        if let Some(policies) = client.route_policies("").await? {
+            self.set_policies(policies.into()).await?;
+        }
         if let Some(cache_writer) = &mut self.cache_writer {
-            cache_writer.replace_all(&routes);
+            cache_writer.replace_all(&routes, &self.policies);
         }
         self.send(Change::Routes(routes)).await?;
         let delay = RESYNC_INTERVAL.mul_f64(rand::rng().random_range(0.5..=1.0));
@@ -161,11 +173,12 @@ impl Follower {
         Ok(())
     }
 
-    async fn apply(&mut self, RouteEvent { id, change }: RouteEvent) -> Result<(), SessionEnd> {
+    async fn apply(&mut self, client: &Client, RouteEvent { id, change }: RouteEvent) -> Result<(), SessionEnd> {
         match change {
             RouteChange::Set(route) => {
+                self.refresh_policy(client, &route.id).await?;
                 if let Some(cache_writer) = &mut self.cache_writer {
-                    cache_writer.set(&route);
+                    cache_writer.set(&route, &self.policies);
                 }
                 self.send(Change::Set(route)).await?;
             }
@@ -178,6 +191,24 @@ impl Follower {
             RouteChange::Unreadable(err) => error!(%err, "ignoring an invalid route update"),
         }
         self.last_event_id = Some(id);
+        Ok(())
+    }
+
+    /// A changed policy announces itself as an event of its route.
+    async fn refresh_policy(&mut self, client: &Client, route: &str) -> Result<(), SessionEnd> {
+        let Some(found) = client.route_policies(route).await? else { return Ok(()) };
+        if found.get(route) == self.policies.get(route) {
+            return Ok(());
+        }
+        let mut policies = (*self.policies).clone();
+        policies.remove(route);
+        policies.extend(found);
+        self.set_policies(policies.into()).await
+    }
+
+    async fn set_policies(&mut self, policies: Policies) -> Result<(), SessionEnd> {
+        self.send(Change::Policies(Arc::clone(&policies))).await?;
+        self.policies = policies;
         Ok(())
     }
 

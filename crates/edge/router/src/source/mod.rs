@@ -9,12 +9,12 @@ pub mod controller;
 pub mod discoverd;
 pub mod file;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use flynn_acme::View;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
 use tokio::sync::{mpsc, watch};
 
 /// Capacity of the change queue. Sources wait while it is full.
@@ -29,6 +29,9 @@ pub type RoutedServices = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 /// The domains that need automatic certificates.
 pub type Domains = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
+/// By the id of the route. Most routes have none.
+pub type Policies = Arc<BTreeMap<String, RoutePolicy>>;
+
 /// An update from a source.
 #[derive(Clone, Debug)]
 pub enum Change {
@@ -36,6 +39,8 @@ pub enum Change {
     Everything { routes: Vec<Arc<Route>>, services: Vec<Membership> },
     /// The full list of routes.
     Routes(Vec<Route>),
+    /// The policies of all routes. They come before the routes that they protect.
+    Policies(Policies),
     /// A route is new or changed.
     Set(Box<Route>),
     /// A route was removed. Unknown ids are ignored.

@@ -405,7 +405,7 @@ async fn cached_routes_are_served_without_a_controller() {
     let cluster = Cluster::of(database, controller, endpoint, Some(cache.clone())).await;
     cluster.create(http_route("a.org")).await;
     cluster.wait_until_served("a.org", true).await;
-    let current = async || cache.read().await.expect("a file").unwrap_or_default();
+    let current = async || cache.read().await.expect("a file").unwrap_or_default().0;
     eventually(1, async || current().await.len()).await;
     let Cluster { controller, database, app, endpoints, .. } = cluster;
     controller.stop().await;

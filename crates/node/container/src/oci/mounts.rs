@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use flynn_types::resource::{ResourceType, SHM_SIZE, parse_value};
 use flynn_types::{host, init};
 use serde_json::{Value, json};
 
@@ -12,8 +13,8 @@ use crate::{bundle, user_namespace};
 
 pub(super) const CGROUP_PATH: &str = "/sys/fs/cgroup";
 
-/// Size of `/dev/shm`.
-const SHM_SIZE: &str = "size=65536k";
+/// A job may choose any size for `/dev/shm`, because the files there count towards its memory limit.
+const DEFAULT_SHM_BYTES: i64 = 64 << 20;
 
 /// `MS_*` flags of mount(2) that a job may ask for, with the names of mount(8).
 const FLAGS: [(i64, &str); 9] = [
@@ -30,7 +31,8 @@ const FLAGS: [(i64, &str); 9] = [
 
 /// All mounts in order.
 pub(super) fn all(spec: &ContainerSpec, grants: &ProfileGrants, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec> {
-    let mut mounts = kernel(host.mqueue);
+    let shm_size = spec.init.env.get(SHM_SIZE).and_then(|size| parse_value(ResourceType::Memory, size).ok());
+    let mut mounts = kernel(host.mqueue, shm_size.filter(|bytes| *bytes > 0).unwrap_or(DEFAULT_SHM_BYTES));
     mounts.extend(cgroups(spec.writeable_cgroups, host)?);
     mounts.extend(flynn_mounts(spec, host)?);
     for mount in &spec.mounts {
@@ -66,7 +68,8 @@ fn map_owners(mount: &mut Value) {
     mount["options"] = defaults.iter().copied().chain(options).map(map).collect();
 }
 
-fn kernel(mqueue: bool) -> Vec<Value> {
+fn kernel(mqueue: bool, shm_bytes: i64) -> Vec<Value> {
+    let shm_size = format!("size={}k", shm_bytes.unsigned_abs().div_ceil(1024));
     let mut mounts = vec![
         mount("proc", "proc", "/proc", &["noexec", "nosuid", "nodev"]),
         mount("tmpfs", "tmpfs", "/dev", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
@@ -76,7 +79,7 @@ fn kernel(mqueue: bool) -> Vec<Value> {
             "/dev/pts",
             &["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"],
         ),
-        mount("tmpfs", "shm", "/dev/shm", &["nosuid", "noexec", "nodev", "mode=1777", SHM_SIZE]),
+        mount("tmpfs", "shm", "/dev/shm", &["nosuid", "noexec", "nodev", "mode=1777", &shm_size]),
     ];
     if mqueue {
         mounts.push(mount("mqueue", "mqueue", "/dev/mqueue", &["nosuid", "noexec", "nodev"]));

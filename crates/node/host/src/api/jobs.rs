@@ -26,7 +26,7 @@ fn unknown() -> Failure {
 }
 
 /// Parses a job id. A malformed id gets the same 404 as an unknown one.
-fn parse_id(id: &str) -> Result<JobId, Failure> {
+pub(super) fn parse_id(id: &str) -> Result<JobId, Failure> {
     id.parse().map_err(|_| unknown())
 }
 

@@ -4,6 +4,7 @@ mod attach;
 mod auth;
 mod connections;
 mod error;
+mod exec;
 mod jobs;
 mod router;
 mod sinks;
@@ -39,6 +40,7 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::GET, "/host/jobs/{id}", Allow::HOST_CONTROLLERS, jobs::get)
         .route(Method::PUT, "/host/jobs/{id}", Allow::HOST_CONTROLLERS, jobs::add)
         .route(Method::DELETE, "/host/jobs/{id}", Allow::HOST_CONTROLLERS, jobs::stop)
+        .route(Method::POST, "/host/jobs/{id}/exec", Allow::HOST_CONTROLLERS, exec::exec)
         .route(Method::PUT, "/host/jobs/{id}/signal/{signal}", Allow::HOST_CONTROLLERS, jobs::signal)
         .route(Method::PUT, "/host/jobs/{id}/discoverd-deregister", Allow::HOST_CONTROLLERS, jobs::deregister)
         .route(Method::POST, "/attach", Allow::HOST_CONTROLLERS, attach::attach)
@@ -62,6 +64,7 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::GET, "/storage/volumes", Allow::HOST_CONTROLLERS, volumes::list)
         .route(Method::GET, "/storage/volumes/{id}", Allow::HOST_CONTROLLERS, volumes::get)
         .route(Method::DELETE, "/storage/volumes/{id}", Allow::HOST_CONTROLLERS, volumes::destroy)
+        .route(Method::PUT, "/storage/volumes/{id}/size", Allow::HOST_CONTROLLERS, volumes::resize)
         .route(Method::PUT, "/storage/volumes/{id}/snapshot", Allow::HOST_CONTROLLERS, volumes::snapshot)
         .route(Method::POST, "/storage/volumes/{id}/pull_snapshot", Allow::HOST_CONTROLLERS, volumes::pull_snapshot)
         .route(Method::GET, "/storage/volumes/{id}/send", Allow::HOST_CONTROLLERS, volumes::send)

@@ -82,6 +82,14 @@ pub(super) async fn destroy(State(host): State<Arc<Host>>, Path(id): Path<String
     host.runner().volumes.destroy(&id).await.map_err(failure)
 }
 
+pub(super) async fn resize(
+    State(host): State<Arc<Host>>,
+    Path(id): Path<String>,
+    Json(size_bytes): Json<u64>,
+) -> Result<(), Failure> {
+    host.runner().volumes.resize(&id, size_bytes).await.map_err(failure)
+}
+
 pub(super) async fn snapshot(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,

@@ -93,7 +93,7 @@ impl Runner {
         }));
     }
 
-    async fn container_of(&self, id: &JobId) -> Result<JobHandle, ControlError> {
+    pub(crate) async fn container_of(&self, id: &JobId) -> Result<JobHandle, ControlError> {
         let job = self.registry.find(id).await.ok_or(StopError::Unknown)?;
         let is_running = job.status == JobStatus::Running;
         self.handles.get(id).filter(|_| is_running).ok_or(ControlError::NoContainer)

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chrono::{DateTime, Utc};
+use flynn_types::controller::SHARES_VOLUMES;
 use flynn_types::host::{ActiveJob, Job, JobEvent, JobEventKind, JobStatus};
 use flynn_types::id::JobId;
 
@@ -78,8 +79,8 @@ impl JobTable {
             return Err(AddError::Exists);
         }
         let busy: Vec<String> =
-            job.config.volumes.iter().map(|v| v.volume.clone()).filter(|v| self.user_of_volume(v).is_some()).collect();
-        if !busy.is_empty() {
+            job.config.volumes.iter().map(|v| v.volume.clone()).filter(|v| self.has_owner(v)).collect();
+        if !busy.is_empty() && job.meta(SHARES_VOLUMES).is_empty() {
             return Err(AddError::VolumesInUse(busy));
         }
         let active = ActiveJob { job, host_id: host.to_owned(), created_at: now.into(), ..ActiveJob::default() };
@@ -102,6 +103,12 @@ impl JobTable {
     pub(crate) fn user_of_volume(&self, volume: &str) -> Option<&JobId> {
         let uses = |job: &ActiveJob| job.job.config.volumes.iter().any(|binding| binding.volume == volume);
         self.jobs.iter().find(|(_, job)| job.status.is_active() && uses(job)).map(|(id, _)| id)
+    }
+
+    /// Whether an active job has the volume for itself. A one-off job that shares the volume must not block a restart.
+    fn has_owner(&self, volume: &str) -> bool {
+        let owners = self.jobs.values().filter(|job| job.status.is_active() && job.job.meta(SHARES_VOLUMES).is_empty());
+        owners.flat_map(|job| &job.job.config.volumes).any(|binding| binding.volume == volume)
     }
 
     /// Changes fields other than the status, such as the address. Ignores ended jobs.

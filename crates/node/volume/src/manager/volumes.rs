@@ -61,6 +61,22 @@ impl VolumeManager {
         .await
     }
 
+    /// Changes the size limit of a volume, which may be in use.
+    pub async fn resize(&self, id: &str, size_bytes: u64) -> Result<(), VolumeError> {
+        let id = id.to_owned();
+        self.run_operation(move |inner| {
+            let _lock = inner.lock_exclusive(&id, "it is being resized")?;
+            let mut record = inner.usable(&id)?.record;
+            record.info.meta.insert(volume_meta::SIZE.to_owned(), size_bytes.to_string());
+
+            inner.provider(&record.provider)?.resize(&record, size_bytes)?;
+            inner.store.save(&id, Some(&record))?;
+            inner.insert_entry(record, None);
+            Ok(())
+        })
+        .await
+    }
+
     /// Creates a read-only copy of a volume as it is now.
     pub async fn snapshot(&self, id: &str) -> Result<VolumeInfo, VolumeError> {
         let id = id.to_owned();

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use flynn_types::host::VolumeInfo;
 use tracing::warn;
 
+use super::disk_image::DiskImage;
 use super::{Presence, Provider, ProviderError, ProviderKind, ReceivedSnapshot};
 use crate::error::{StreamError, VolumeError};
 use crate::mount;
@@ -61,7 +62,25 @@ impl DirProvider {
     }
 
     fn tree(&self, record: &VolumeRecord) -> PathBuf {
-        self.volume_dir(&record.info.id, record.snapshot.is_some()).join(TREE)
+        tree_in(self.volume_dir(&record.info.id, record.snapshot.is_some()))
+    }
+
+    fn image(&self, id: &str) -> Option<DiskImage> {
+        DiskImage::find(&self.volume_dir(id, false))
+    }
+
+    fn mount_image(&self, id: &str) -> Result<(), VolumeError> {
+        let Some(image) = self.image(id) else { return Ok(()) };
+        image.mount().map_err(ProviderError::path("mount", &image.mount_point))
+    }
+
+    /// Creates a directory on the volume's file system, from where a tree can be swapped in.
+    fn create_staging_dir(&self, id: &str) -> Result<PathBuf, VolumeError> {
+        let Some(image) = self.image(id) else { return self.create_temp_dir() };
+        let path = image.mount_point.join("incoming");
+        let _ = fs::remove_dir_all(&path); // an interrupted transfer may have left it
+        fs::create_dir(&path).map_err(ProviderError::path("create directory", &path))?;
+        Ok(path)
     }
 
     /// Creates a directory in `tmp`.
@@ -106,11 +125,18 @@ impl DirProvider {
 
     /// Runs `fill` on a new temporary directory, which is removed if `fill` fails.
     fn with_temp_dir<T>(&self, fill: impl FnOnce(&Path) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
-        let dir = self.create_temp_dir()?;
-        fill(&dir).inspect_err(|_| {
-            let _ = fs::remove_dir_all(&dir);
-        })
+        remove_on_failure(&self.create_temp_dir()?, fill)
     }
+}
+
+fn remove_on_failure<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
+    fill(dir).inspect_err(|_| {
+        let _ = fs::remove_dir_all(dir);
+    })
+}
+
+fn tree_in(volume_dir: PathBuf) -> PathBuf {
+    DiskImage::find(&volume_dir).map_or(volume_dir, |image| image.mount_point).join(TREE)
 }
 
 impl Provider for DirProvider {
@@ -120,11 +146,24 @@ impl Provider for DirProvider {
 
     fn create(&self, info: &VolumeInfo) -> Result<(), VolumeError> {
         self.check_marker()?;
+        let record = VolumeRecord::new(info.clone(), "", None);
         self.with_temp_dir(|dir| {
-            let tree = dir.join(TREE);
-            fs::create_dir(&tree).map_err(ProviderError::path("create directory", &tree))?;
-            self.install(dir, &VolumeRecord::new(info.clone(), "", None))
-        })
+            let created = match super::size_limit(info) {
+                Some(size_bytes) => DiskImage::create(dir, TREE, size_bytes),
+                None => fs::create_dir(dir.join(TREE)),
+            };
+            created.map_err(ProviderError::path("create a volume in", dir))?;
+            self.install(dir, &record)
+        })?;
+        self.mount_image(&info.id).inspect_err(|_| drop(self.destroy(&record)))
+    }
+
+    fn resize(&self, record: &VolumeRecord, size_bytes: u64) -> Result<(), VolumeError> {
+        let resized = match self.image(&record.info.id) {
+            Some(image) => image.grow(size_bytes),
+            None => Err(io::Error::other("without ZFS, an unlimited volume cannot get a size")),
+        };
+        resized.map_err(|err| VolumeError::Failed { id: record.info.id.clone(), reason: err.to_string() })
     }
 
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
@@ -132,6 +171,9 @@ impl Provider for DirProvider {
         let tree = volume_dir.join(TREE);
         if record.snapshot.is_some() {
             mount::release(&tree).map_err(ProviderError::path("unmount", &tree))?;
+        }
+        if let Some(image) = DiskImage::find(&volume_dir) {
+            mount::release(&image.mount_point).map_err(ProviderError::path("unmount", &image.mount_point))?;
         }
         let trash = self.root.join("tmp").join(uuid::Uuid::new_v4().to_string());
         match fs::rename(&volume_dir, &trash) {
@@ -149,7 +191,7 @@ impl Provider for DirProvider {
     }
 
     fn snapshot(&self, info: &VolumeInfo, of: &SnapshotOf) -> Result<(), VolumeError> {
-        let source = self.volume_dir(&of.volume, false).join(TREE);
+        let source = tree_in(self.volume_dir(&of.volume, false));
         let record = VolumeRecord::new(info.clone(), "", Some(of.clone()));
         self.with_temp_dir(|dir| {
             copy::tree(&source, &dir.join(TREE))?;
@@ -191,7 +233,7 @@ impl Provider for DirProvider {
         let of = SnapshotOf { volume: volume.info.id.clone(), name: header.name.clone() };
         let record = VolumeRecord::new(info.clone(), "", Some(of));
         // Build both the snapshot and the volume's new tree completely before installing either.
-        let live = self.with_temp_dir(|dir| {
+        let live = remove_on_failure(&self.create_staging_dir(&volume.info.id)?, |dir| {
             let live = self.with_temp_dir(|snapshot| {
                 let tree = snapshot.join(TREE);
                 match base {
@@ -229,6 +271,9 @@ impl Provider for DirProvider {
     }
 
     fn restore(&self, record: &VolumeRecord) -> Presence {
+        if let Err(err) = self.mount_image(&record.info.id) {
+            return Presence::Failed(err.to_string());
+        }
         match fs::metadata(self.tree(record)) {
             Ok(_) => match self.make_read_only(record) {
                 Ok(()) => Presence::Ready,
@@ -265,7 +310,7 @@ impl Provider for DirProvider {
     }
 
     fn unmount(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
-        let tree = self.tree(record);
+        let tree = self.image(&record.info.id).map_or_else(|| self.tree(record), |image| image.mount_point);
         mount::release_if_idle(&tree).or_else(|err| match err.kind() {
             io::ErrorKind::ResourceBusy => Ok(()),
             _ => Err(ProviderError::path("unmount", &tree)(err)),

@@ -1,12 +1,14 @@
 //! Storage backends for data volumes.
 
 pub(crate) mod dir;
+mod disk_image;
 pub(crate) mod zfs;
 
 use std::fmt;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
+use flynn_types::controller::volume_meta;
 use flynn_types::host::VolumeInfo;
 
 use crate::error::VolumeError;
@@ -77,12 +79,20 @@ pub(crate) struct ReceivedSnapshot {
     pub(crate) name: String,
 }
 
+/// Returns the size limit of a volume in bytes.
+fn size_limit(info: &VolumeInfo) -> Option<u64> {
+    info.meta.get(volume_meta::SIZE)?.parse().ok()
+}
+
 /// A storage backend for data volumes. All methods block. The manager never runs conflicting operations on one volume
 /// concurrently.
 pub(crate) trait Provider: Send + Sync + fmt::Debug {
     fn kind(&self) -> ProviderKind;
     /// Creates an empty volume.
     fn create(&self, info: &VolumeInfo) -> Result<(), VolumeError>;
+    /// Changes the size limit, which `record` already has in its metadata.
+    fn resize(&self, record: &VolumeRecord, size_bytes: u64) -> Result<(), VolumeError>;
+
     /// Removes a volume or snapshot. Succeeds if it does not exist.
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError>;
     /// Creates a read-only copy of the volume `of.volume`, called `of.name`, as volume `info.id`.

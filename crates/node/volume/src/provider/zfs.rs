@@ -235,7 +235,10 @@ impl Provider for ZfsProvider {
         let mountpoint = format!("mountpoint={}", self.mount_path(&info.id).display());
         let property = record_property(&record)?;
         let name = self.volume(&info.id);
-        match run("zfs", ["create", "-o", &mountpoint, "-o", &property, &name]) {
+        // Unlike `quota`, this does not count snapshots, which could otherwise keep an app from deleting files.
+        let quota =
+            super::size_limit(info).map_or_else(|| "refquota=none".to_owned(), |bytes| format!("refquota={bytes}"));
+        match run("zfs", ["create", "-o", &mountpoint, "-o", &property, "-o", &quota, &name]) {
             Ok(_) => Ok(()),
             Err(err) if class_of(&err) == ErrorClass::Exists => Err(VolumeError::Exists { id: info.id.clone() }),
             Err(err) => {
@@ -246,6 +249,11 @@ impl Provider for ZfsProvider {
                 Err(err)
             }
         }
+    }
+
+    fn resize(&self, record: &VolumeRecord, size_bytes: u64) -> Result<(), VolumeError> {
+        run("zfs", ["set", &format!("refquota={size_bytes}"), &self.name(record)])?;
+        self.set_record(record)
     }
 
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError> {

@@ -8,12 +8,14 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use flynn_host_client::{AttachError, AttachReceiver, Client};
 use flynn_tasks::Backoff;
-use flynn_types::controller::SYSTEM_PARTITION;
-use flynn_types::controller::{App, Job, NewJob, ProcessType, Release};
+use flynn_types::controller::{
+    App, Job, NewJob, ProcessType, Release, SHARES_VOLUMES, SYSTEM_PARTITION, Volume, number_job,
+};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM, Frame, PROTOCOL, STREAM_STDIN};
 use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, metadata, resumable};
 use flynn_types::image::Artifact;
+use flynn_types::resource::{APP_TEMP_DISK, ResourceType};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
@@ -22,10 +24,12 @@ use uuid::Uuid;
 use super::{container, host_error};
 use crate::api::attach::{self, Connection};
 use crate::api::release;
+use crate::app_data::AppData;
 use crate::auth::Identity;
 use crate::error::{Error, Result, forbidden, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
+use crate::scheduler;
 use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid, HasUuid as _, ReleaseUuid};
 
@@ -61,11 +65,13 @@ impl AttachMode {
 }
 
 /// Everything that is needed to start a one-off job.
-struct JobPlan {
+pub(crate) struct JobPlan {
     app: App,
     release: Release,
     artifacts: Vec<Artifact>,
     new: NewJob,
+    /// The app's volumes that the job mounts beside their owner. They are on one host.
+    shared_volumes: Vec<Volume>,
 }
 
 pub(super) async fn run(
@@ -100,7 +106,7 @@ pub(in crate::api) async fn run_for_output(api: &ApiState, app: &str, new: NewJo
     Ok(receiver)
 }
 
-async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
+async fn plan(api: &ApiState, app: &str, mut new: NewJob) -> Result<JobPlan> {
     release::check_job(&new)?;
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
@@ -110,7 +116,11 @@ async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
     if new.release_env && !store::release::belongs_to(&mut sql, release_id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }
-    let release = store::release::get(&mut sql, release_id).await?;
+    let mut release = store::release::get(&mut sql, release_id).await?;
+    if new.release_env {
+        release = AppData::of(&mut sql, &app).await?.add_to(release);
+        new.resources.0.entry(ResourceType::TempDisk).or_default().limit.get_or_insert(APP_TEMP_DISK);
+    }
     let mounts = release.processes.get(&new.mounts_from).map(|process| process.mounts.clone()).unwrap_or_default();
     if !mounts.is_empty() || !new.profiles.is_empty() {
         let asked = ProcessType { mounts, profiles: new.profiles.clone(), ..ProcessType::default() };
@@ -125,10 +135,69 @@ async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
     if artifacts.len() < uuids.len() {
         return Err(invalid("artifacts", "name an artifact that does not exist"));
     }
-    Ok(JobPlan { app, release, artifacts, new })
+    let shared_volumes = match new.meta.get(SHARES_VOLUMES) {
+        Some(reference) => shared_volumes(&mut sql, &app, reference).await?,
+        None => Vec::new(),
+    };
+    Ok(JobPlan { app, release, artifacts, new, shared_volumes })
+}
+
+/// Returns the volumes of a job such as `web.1`, or the one with this id.
+async fn shared_volumes(sql: &mut sqlx::PgConnection, app: &App, reference: &str) -> Result<Vec<Volume>> {
+    let mut volumes = crate::api::volume::managed(sql, app).await?;
+    volumes.retain(|volume| volume.id == reference || volume.owner().is_some_and(|owner| owner == reference));
+    let Some(newest) = volumes.iter().max_by_key(|volume| volume.created_at).map(|volume| volume.host_id.clone())
+    else {
+        return Err(invalid("", format!("the app has no volume for {reference}: `flynn volume` lists its volumes")));
+    };
+    volumes.retain(|volume| volume.host_id == newest);
+    Ok(volumes)
 }
 
 impl JobPlan {
+    /// Plans a command in the app's current release, with the limits of its process type `kind` if it has one.
+    pub(crate) async fn of_command(api: &ApiState, app: &str, kind: &str, words: &[String]) -> Result<Self> {
+        let mut sql = api.sql().await?;
+        let record = store::app::get(&mut sql, app).await?;
+        let release = release::current_of(&mut sql, &record).await?.filter(|release| !release.artifact_ids.is_empty());
+        let release = release.ok_or_else(|| invalid("", "the app has no code yet"))?;
+        drop(sql);
+
+        let resources = release.processes.get(kind).map(|process| process.resources.clone()).unwrap_or_default();
+        let new = NewJob {
+            args: release.command(words),
+            release_id: release.id,
+            release_env: true,
+            resources,
+            ..NewJob::default()
+        };
+        plan(api, app, new).await
+    }
+
+    /// Returns the hosts to try, the best one first.
+    pub(crate) async fn hosts(&self, api: &ApiState) -> Result<Vec<Host>> {
+        if let Some(volume) = self.shared_volumes.first() {
+            return Ok(vec![hosts::find(api, &volume.host_id).await?]);
+        }
+        let mut hosts = hosts::all(api).await?;
+        let memory = self.new.resources.0.get(&ResourceType::Memory).and_then(|memory| memory.request.or(memory.limit));
+        scheduler::rank(api, &mut hosts, memory.unwrap_or(0)).await;
+        Ok(hosts)
+    }
+
+    /// Returns the job for a host, without the volumes that are created for it.
+    pub(crate) fn host_job(&self, id: &str, attached: bool) -> flynn_types::host::Job {
+        let mut job = container::job(id, &self.app, &self.release, &self.artifacts, &self.new, attached);
+        if self.new.release_env && !self.app.is_system() {
+            number_job(&mut job, &self.release, rand::random_range(1000..10_000));
+        }
+        for volume in &self.shared_volumes {
+            let (target, volume) = (volume.path.clone(), volume.id.clone());
+            job.config.volumes.push(VolumeBinding { target, volume, writeable: true, delete_on_stop: false });
+        }
+        job
+    }
+
     /// Refuses what would take a token for one app beyond it: another app's code, or the treatment of a platform job.
     async fn check_stays_within_app(&self, api: &ApiState) -> Result<()> {
         let is_own = store::release::belongs_to(&mut *api.sql().await?, self.release.uuid()?, self.app.uuid()?).await?;
@@ -147,7 +216,7 @@ impl JobPlan {
         let deadline = Instant::now() + PLACEMENT_TIMEOUT;
         loop {
             let mut last_error = ApiError::unavailable("there is no host to run the job");
-            for host in hosts::all(api).await? {
+            for host in self.hosts(api).await? {
                 match self.start(api, &host, mode).await {
                     Err(Error::Api(error)) if error.retry => last_error = error,
                     started => return started,
@@ -166,7 +235,7 @@ impl JobPlan {
         let uuid = Uuid::new_v4();
         let id = format!("{}-{uuid}", host.id);
         let attached = mode != AttachMode::Detached;
-        let mut job = container::job(&id, &self.app, &self.release, &self.artifacts, &self.new, attached);
+        let mut job = self.host_job(&id, attached);
         let mut connection = if attached { Some(self.attach(&host.client, &id, mode).await?) } else { None };
         let has_client = connection.as_ref().is_some_and(|(_, receiver)| receiver.is_resumable());
         job.config.client_absence = has_client.then_some(resumable::REATTACH_TIMEOUT);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use flynn_http::{Client, ClientError};
 use flynn_types::controller::{EventType, Provider, Resource, ResourceReq};
 use flynn_types::error::ApiError;
@@ -14,8 +14,9 @@ use serde_json::json;
 use tracing::{error, warn};
 use uuid::Uuid;
 
-use super::{apps, config, emit, store as store_resource};
+use super::{AttachOptions, apps, config, emit, store as store_resource};
 use crate::api::platform_guard::PlatformGuard;
+use crate::app_data::attachments;
 use crate::error::{Error, Result};
 use crate::input::Input;
 use crate::state::ApiState;
@@ -53,24 +54,34 @@ pub(super) fn provider_error(provider: &Provider, error: &ClientError) -> Error 
 pub(super) async fn provision(
     State(api): State<ApiState>,
     Path(provider): Path<String>,
+    Query(AttachOptions { name, .. }): Query<AttachOptions>,
     Input(request): Input<ResourceReq>,
 ) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
     // Validates first, to avoid provisioning a resource that would have to be removed again.
-    apps(&mut change, &request.apps).await?;
+    for app in apps(&mut change, &request.apps).await?.iter().filter(|_| !name.is_empty()) {
+        attachments::check_name(&name, &attachments::settle(change.sql(), app).await?)?;
+    }
     drop(change);
     let task_api = api.clone();
     // Continues if the client disconnects: a provisioned resource must be recorded or removed.
-    api.run_to_completion(async move { provision_and_record(&task_api, provider, request).await }).await.map(Json)
+    api.run_to_completion(async move { provision_and_record(&task_api, provider, request, &name).await })
+        .await
+        .map(Json)
 }
 
-async fn provision_and_record(api: &ApiState, provider: Provider, request: ResourceReq) -> Result<Resource> {
+async fn provision_and_record(
+    api: &ApiState,
+    provider: Provider,
+    request: ResourceReq,
+    name: &str,
+) -> Result<Resource> {
     let provisioned = client(&provider).send_json::<_, ProvisionResponse>(Method::POST, "", &config(&request)).await;
     let provisioned = provisioned.map_err(|err| provider_error(&provider, &err))?;
     let resource =
         Resource { external_id: provisioned.id, env: provisioned.env.unwrap_or_default(), ..Resource::default() };
-    match record(api, &provider, &resource, &request.apps).await {
+    match record(api, &provider, &resource, &request.apps, name).await {
         Ok(stored) => Ok(stored),
         Err(err) => {
             warn!(%err, provider = provider.name, "cannot record a provisioned resource: removing it");
@@ -82,10 +93,16 @@ async fn provision_and_record(api: &ApiState, provider: Provider, request: Resou
     }
 }
 
-async fn record(api: &ApiState, provider: &Provider, resource: &Resource, references: &[String]) -> Result<Resource> {
+async fn record(
+    api: &ApiState,
+    provider: &Provider,
+    resource: &Resource,
+    references: &[String],
+    name: &str,
+) -> Result<Resource> {
     let mut change = api.change().await?;
     let apps = apps(&mut change, references).await?;
-    let stored = store_resource(&mut change, Uuid::new_v4(), provider, resource, &apps).await?;
+    let stored = store_resource(&mut change, Uuid::new_v4(), provider, resource, &apps, name).await?;
     change.commit().await?;
     Ok(stored)
 }

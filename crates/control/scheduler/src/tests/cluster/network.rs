@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flynn_types::controller::JOB_NUMBER;
 use flynn_types::controller::{Job, Volume};
 use flynn_types::host::{JobStatus, VolumeInfo};
 use flynn_types::id::{HostId, JobUuid};
@@ -129,7 +130,10 @@ impl Request {
                 error: None,
                 requests: placed.requests,
                 volumes: volumes.clone(),
-                adopted: AdoptedJob::default(),
+                adopted: AdoptedJob {
+                    meta: placed.number.iter().map(|number| (JOB_NUMBER.to_owned(), number.to_string())).collect(),
+                    ..AdoptedJob::default()
+                },
             }));
         }
         self
@@ -447,6 +451,7 @@ fn volume_info(report: &JobReport, mount: &Mount) -> VolumeInfo {
         (volume_meta::PATH, mount.path.clone()),
         (volume_meta::DELETE_ON_STOP, mount.delete_on_stop.to_string()),
     ];
-    let meta = meta.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    VolumeInfo { id: mount.id.clone(), meta, ..VolumeInfo::default() }
+    let number = report.adopted.meta.get(JOB_NUMBER).map(|number| (volume_meta::NUMBER, number.clone()));
+    let meta = meta.into_iter().chain(number).map(|(key, value)| (key.to_owned(), value)).collect();
+    VolumeInfo { id: mount.id.clone(), meta, created_at: report.created.to_wire(), ..VolumeInfo::default() }
 }

@@ -43,8 +43,10 @@ fn two_jobs_for_one_place() {
         let of_it: Vec<_> = actions
             .iter()
             .filter_map(|action| match action.clone() {
-                Action::Create { job, formation, kind, restarts, not_before, waiting } if Some(job) == created => {
-                    Some(Action::Create { job: twin(job), formation, kind, restarts, not_before, waiting })
+                Action::Create { job, formation, kind, number, restarts, not_before, waiting }
+                    if Some(job) == created =>
+                {
+                    Some(Action::Create { job: twin(job), formation, kind, number, restarts, not_before, waiting })
                 }
                 Action::Start { job, host, volumes } if Some(job) == created && volumes.is_empty() => {
                     Some(Action::Start { job: twin(job), host, volumes })

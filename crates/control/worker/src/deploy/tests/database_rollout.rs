@@ -220,6 +220,7 @@ impl World {
             cancelled: self.cancelled,
             peers: Peers { list, frozen: None, has_state: true },
             preflight_passed: self.preflight_passed,
+            has_stayed_up: false,
         }
     }
 
@@ -263,6 +264,7 @@ impl World {
                 self.preflight_passed = true;
                 Event::PeerActionDone
             }
+            Effect::CheckUptime => panic!("peers are checked through their cluster"),
             Effect::Switch => {
                 self.app_is_new = true;
                 Event::Switched

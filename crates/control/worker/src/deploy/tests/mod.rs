@@ -26,6 +26,8 @@ pub(super) fn plan(rollout: Rollout, running: &[(&str, i64)]) -> Plan {
         rollout,
         database: None,
         rolling: Default::default(),
+        exclusive: Default::default(),
+        min_uptime: Default::default(),
         is_rollback: false,
         counts,
         types,

@@ -65,6 +65,7 @@ impl World {
                 self.new = Formation::default();
                 Event::Removed
             }
+            Effect::CheckUptime => panic!("the plan has no minimum uptime"),
             Effect::Leave(_) | Effect::Preflight => panic!("there is no database"),
             Effect::Finish(outcome) => {
                 assert_eq!(self.over.replace(outcome.clone()), None, "a deployment ends once");

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use super::*;
 use crate::deploy::database_rollout_planner::Database;
 use crate::deploy::rollout_planner::{AfterScale, Change, Formation, NextStep, ObservedState, next};
@@ -31,6 +33,10 @@ fn rollout_steps(plan: &Plan) -> Vec<String> {
                     if then == AfterScale::Wait { "" } else { " at once" }
                 ));
                 assert!(steps.len() < 100, "no end: {steps:?}");
+            }
+            NextStep::CheckUptime => {
+                observed.has_stayed_up = true;
+                steps.push("check".to_owned());
             }
             other => panic!("nothing is pending, and there is no database: {other:?}"),
         }
@@ -73,6 +79,24 @@ fn omni_types_with_volumes_are_left_to_the_scheduler_before_other_types_are_repl
         let rollout_steps = rollout_steps(&plan);
         assert_eq!(rollout_steps[..2], ["new +2files at once", "old -2files at once"]);
         assert_eq!(rollout_steps.len(), 4, "{rollout_steps:?}");
+    }
+}
+
+#[test]
+fn the_last_old_job_of_each_type_stays_until_one_check_of_all_new_jobs() {
+    let steps =
+        |rollout| rollout_steps(&Plan { min_uptime: Duration::from_secs(5), ..plan(rollout, &[("a", 2), ("b", 1)]) });
+    assert_eq!(steps(ONE_BY_ONE), ["new +1a", "old -1a", "new +1a", "new +1b", "check", "old -1a", "old -1b"]);
+    assert_eq!(steps(Rollout::AllAtOnce), ["new +2a +1b", "check", "old -2a -1b at once"]);
+    assert_eq!(steps(DOWN_FIRST).last().unwrap(), "check");
+}
+
+#[test]
+fn an_old_job_gives_up_its_volume_without_waiting_for_the_new_one() {
+    let steps = |rollout| rollout_steps(&Plan { exclusive: ["p".to_owned()].into(), ..plan(rollout, &[("p", 2)]) });
+    assert_eq!(steps(Rollout::AllAtOnce), ["new +2p at once", "old -2p at once"]);
+    for rollout in [ONE_BY_ONE, DOWN_FIRST] {
+        assert_eq!(steps(rollout), ["new +1p at once", "old -1p at once"].repeat(2));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Caches the routes on disk, for a router that starts while no controller is reachable.
 //!
-//! The file is JSON, `{"version": 1, "routes": [...]}`, with routes in the controller's format. Only its owner may read
+//! The file is JSON, `{"version": 1, "routes": [...], "policies": {...}}`, in the controller's format. Only its owner may read
 //! it, because it contains private keys. It is replaced atomically.
 
 use std::collections::BTreeMap;
@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_durable::AtomicFile;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::error;
+
+use crate::source::Policies;
 
 const VERSION: u32 = 1;
 /// Delay after a write, as a multiple of its duration. Bursts of changes are batched, and a single change is written
@@ -46,15 +48,23 @@ struct Document {
     version: u32,
     #[serde(default)]
     routes: Vec<Box<RawValue>>,
+    #[serde(default)]
+    policies: BTreeMap<String, RoutePolicy>,
 }
 
 #[derive(Serialize)]
 struct DocumentRef<'a> {
     version: u32,
     routes: Vec<&'a Route>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    policies: &'a BTreeMap<String, RoutePolicy>,
 }
 
-type Routes = BTreeMap<String, Arc<Route>>;
+#[derive(Clone, PartialEq)]
+struct Routes {
+    by_id: BTreeMap<String, Arc<Route>>,
+    policies: Policies,
+}
 
 impl RouteCache {
     /// The file may be missing, but its directory must exist.
@@ -70,7 +80,7 @@ impl RouteCache {
     ///
     /// # Errors
     /// Fails if the file is unreadable, malformed or of an unknown version.
-    pub async fn read(&self) -> Result<Option<Vec<Route>>, RouteCacheError> {
+    pub async fn read(&self) -> Result<Option<(Vec<Route>, Policies)>, RouteCacheError> {
         let path = || self.path.clone();
         let bytes = match tokio::fs::read(&self.path).await {
             Ok(bytes) => bytes,
@@ -86,7 +96,7 @@ impl RouteCache {
             let route = serde_json::from_str::<Route>(text.get());
             route.inspect_err(|err| error!(%err, path = %self.path.display(), "skipping an invalid cached route")).ok()
         };
-        Ok(Some(document.routes.iter().filter_map(|text| route(text)).collect()))
+        Ok(Some((document.routes.iter().filter_map(|text| route(text)).collect(), document.policies.into())))
     }
 
     /// Starts the background task that writes the cache.
@@ -104,8 +114,9 @@ pub(super) struct CacheWriter {
 }
 
 impl CacheWriter {
-    pub(super) fn replace_all(&self, routes: &[Route]) {
-        let routes: Routes = routes.iter().map(|route| (route.id.clone(), Arc::new(route.clone()))).collect();
+    pub(super) fn replace_all(&self, routes: &[Route], policies: &Policies) {
+        let by_id = routes.iter().map(|route| (route.id.clone(), Arc::new(route.clone()))).collect();
+        let routes = Routes { by_id, policies: Arc::clone(policies) };
         self.updates.send_if_modified(|current| {
             let is_changed = current.as_ref() != Some(&routes);
             *current = Some(routes);
@@ -113,12 +124,15 @@ impl CacheWriter {
         });
     }
 
-    pub(super) fn set(&self, route: &Route) {
-        self.change(|routes| drop(routes.insert(route.id.clone(), Arc::new(route.clone()))));
+    pub(super) fn set(&self, route: &Route, policies: &Policies) {
+        self.change(|routes| {
+            routes.by_id.insert(route.id.clone(), Arc::new(route.clone()));
+            routes.policies = Arc::clone(policies);
+        });
     }
 
     pub(super) fn remove(&self, id: &str) {
-        self.change(|routes| drop(routes.remove(id)));
+        self.change(|routes| drop(routes.by_id.remove(id)));
     }
 
     fn change(&self, change: impl FnOnce(&mut Routes)) {
@@ -147,8 +161,11 @@ async fn write_all(path: PathBuf, mut updates: watch::Receiver<Option<Routes>>) 
 }
 
 fn write(path: &Path, routes: &Routes) -> io::Result<()> {
-    let text =
-        serde_json::to_vec(&DocumentRef { version: VERSION, routes: routes.values().map(|route| &**route).collect() })?;
+    let text = serde_json::to_vec(&DocumentRef {
+        version: VERSION,
+        policies: &routes.policies,
+        routes: routes.by_id.values().map(|route| &**route).collect(),
+    })?;
     AtomicFile::new(path).private().concurrent().write(text)
 }
 
@@ -165,7 +182,7 @@ mod tests {
     async fn wait_until_cached(cache: &RouteCache, ids: &[&str]) {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(20);
         loop {
-            let read = cache.read().await.unwrap().unwrap_or_default();
+            let (read, _) = cache.read().await.unwrap().unwrap_or_default();
             if read.iter().map(|route| &*route.id).eq(ids.iter().copied()) {
                 return;
             }
@@ -180,10 +197,10 @@ mod tests {
         let cache = RouteCache::new(folder.path().join("routes.json"));
         assert_eq!(cache.read().await.unwrap(), None);
         let cache_writer = cache.clone().start_writer();
-        cache_writer.set(&route("before-any-list"));
-        cache_writer.replace_all(&[route("a"), route("b")]);
+        cache_writer.set(&route("before-any-list"), &Policies::default());
+        cache_writer.replace_all(&[route("a"), route("b")], &Policies::default());
         wait_until_cached(&cache, &["a", "b"]).await;
-        cache_writer.set(&route("c"));
+        cache_writer.set(&route("c"), &Policies::default());
         cache_writer.remove("a");
         wait_until_cached(&cache, &["b", "c"]).await;
         assert_eq!(std::fs::metadata(&cache.path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -197,8 +214,9 @@ mod tests {
         // As version 1 writes it.
         let golden = r#"{"version":1,"routes":[{"type":"quic","id":"a"},{"type":"http","id":"b","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","domain":"b.example.com"}]}"#;
         std::fs::write(&cache.path, golden).unwrap();
-        assert_eq!(cache.read().await.unwrap(), Some(vec![route("b")]));
-        write(&cache.path, &[("b".to_owned(), Arc::new(route("b")))].into()).unwrap();
+        assert_eq!(cache.read().await.unwrap(), Some((vec![route("b")], Policies::default())));
+        let by_id = [("b".to_owned(), Arc::new(route("b")))].into();
+        write(&cache.path, &Routes { by_id, policies: Policies::default() }).unwrap();
         assert_eq!(std::fs::read_to_string(&cache.path).unwrap(), golden.replace(r#"{"type":"quic","id":"a"},"#, ""));
         for (text, reason) in [("", "holds no"), (r#"{"version":2}"#, "version 2")] {
             std::fs::write(&cache.path, text).unwrap();

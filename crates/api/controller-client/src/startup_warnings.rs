@@ -1,8 +1,10 @@
 //! Reads the warnings that flynn-init logs for a job, such as that it listens on the wrong port.
 
-use flynn_controller_client::{Client, ClientError};
+use flynn_http_client::{ClientError, path_segment};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
+
+use crate::Client;
 
 /// flynn-init logs little, so the last lines are enough.
 const QUERY: &str = "stream_types=init&lines=100&job_id=";
@@ -14,15 +16,17 @@ struct Line {
     msg: String,
 }
 
-/// Returns the warnings of the container's init, oldest first.
-pub(crate) async fn of_job(controller: &Client, app: &str, job: &str) -> Result<Vec<String>, ClientError> {
-    let mut log = controller.log(app, &format!("{QUERY}{}", flynn_http::path_segment(job))).await?;
-    let mut text = Vec::new();
-    while let Some(chunk) = log.bytes.next().await.transpose()? {
-        text.extend_from_slice(&chunk);
+impl Client {
+    /// Returns the warnings of the container's init, oldest first.
+    pub async fn startup_warnings(&self, app: &str, job: &str) -> Result<Vec<String>, ClientError> {
+        let mut log = self.log(app, &format!("{QUERY}{}", path_segment(job))).await?;
+        let mut text = Vec::new();
+        while let Some(chunk) = log.bytes.next().await.transpose()? {
+            text.extend_from_slice(&chunk);
+        }
+        let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
+        Ok(lines.filter_map(|line| warning(&line.msg)).collect())
     }
-    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
-    Ok(lines.filter_map(|line| warning(&line.msg)).collect())
 }
 
 /// Extracts the message from `lvl=warn msg="…" component=flynn-init`.

@@ -1,0 +1,40 @@
+//! `flynn restart`
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::usage::Arguments;
+use crate::{deploy, jobs, output};
+
+pub(super) const HELP: &str = "usage: flynn restart [<job>]
+
+Restart an app, a process type or a job, without downtime
+
+A <job> is a process type such as web, or a name such as web.1. Each job stops after its
+replacement is up. A job with a volume has to stop first.
+";
+
+pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+    let app = context.app()?;
+    let controller = context.controller().await?;
+    let Some(reference) = arguments.value("<job>") else {
+        let release = deploy::redeploy(&controller, app, "Restart").await?;
+        output::message(&format!("Restarted {app} with release {release}."));
+        return Ok(());
+    };
+
+    for job in jobs::running(&controller, app, reference).await? {
+        let name = jobs::label(&job);
+        if job.kind.is_empty() {
+            return Err(Failure::new(format!(
+                "{name} is a one-off job, which nothing starts again: `flynn kill {name}` stops it"
+            )));
+        }
+        if !job.volume_ids.is_empty() {
+            output::message(&format!("Expect a short pause: {name} stops before it starts again on its volume."));
+        }
+        let before = controller.jobs(app).await?;
+        jobs::wait_until_replaced(&controller, app, &job, &before, true).await?;
+        output::message(&format!("Restarted {name}."));
+    }
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! Finds the jobs that a user means.
+
+use std::time::Duration;
+
+use flynn_controller_client::Client;
+use flynn_types::controller::{Job, JobState};
+use tokio::time::Instant;
+
+use crate::failure::Failure;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns the running jobs with this name, id or process type, by their numbers. There is at least one.
+pub(crate) async fn running(controller: &Client, app: &str, reference: &str) -> Result<Vec<Job>, Failure> {
+    let mut jobs = controller.jobs(app).await?;
+    jobs.retain(|job| matches!(job.state, Some(JobState::Up | JobState::Starting)));
+    sort(&mut jobs, |job| job);
+
+    let names: Vec<_> = jobs.iter().map(label).collect();
+    jobs.retain(|job| [&job.id, &job.uuid, &job.kind, &label(job)].iter().any(|name| *name == reference));
+    if jobs.is_empty() {
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        return Err(Failure::new(format!("{app} has no running job {reference}: it has {names}")));
+    }
+    Ok(jobs)
+}
+
+/// Like [`running`], for commands that need only one job.
+pub(crate) async fn first(controller: &Client, app: &str, reference: &str) -> Result<Job, Failure> {
+    Ok(running(controller, app, reference).await?.swap_remove(0))
+}
+
+/// Sorts by process type and number.
+pub(crate) fn sort<T>(items: &mut [T], job: fn(&T) -> &Job) {
+    items.sort_by_cached_key(|item| {
+        let name = label(job(item));
+        (job(item).kind.clone(), name.len(), name)
+    });
+}
+
+pub(crate) fn label(job: &Job) -> String {
+    job.name().unwrap_or_else(|| job.id.clone())
+}
+
+/// Waits until `old` has stopped and its process type has a new job that is up. With `ask`, it has the scheduler do that.
+pub(crate) async fn wait_until_replaced(
+    controller: &Client,
+    app: &str,
+    old: &Job,
+    before: &[Job],
+    ask: bool,
+) -> Result<(), Failure> {
+    let seconds = controller.app(app).await?.unwrap_or_default().deploy_timeout.max(30);
+    let deadline = Instant::now() + Duration::from_secs(seconds.unsigned_abs().into());
+    loop {
+        let jobs = controller.jobs(app).await?;
+        let has_stopped = jobs.iter().all(|job| job.uuid != old.uuid || job.state.is_some_and(JobState::is_terminal));
+        let is_new = |job: &&Job| job.kind == old.kind && before.iter().all(|known| known.uuid != job.uuid);
+        let new: Vec<_> = jobs.iter().filter(is_new).collect();
+        if has_stopped && new.iter().any(|job| job.state == Some(JobState::Up)) {
+            return Ok(());
+        }
+
+        let crashed = new.iter().find(|job| job.restarts.is_some() && job.state.is_some_and(JobState::is_terminal));
+        if crashed.is_some() || Instant::now() >= deadline {
+            let outcome = if has_stopped { "has stopped" } else { "keeps running" };
+            let mut lines = vec![format!("{} {outcome}, and its replacement does not start", label(old))];
+            if let Some(job) = crashed.or(new.first()) {
+                lines.extend(job.host_error.clone());
+                lines.extend(controller.last_output(app, &job.id).await);
+            }
+            return Err(Failure::new(lines.join("\n")));
+        }
+        if ask && !has_stopped {
+            controller.restart_job(app, &old.uuid).await?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

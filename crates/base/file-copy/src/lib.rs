@@ -1,0 +1,102 @@
+//! Copies a file or a directory through a stream. The client and the init of a job are the two ends of `flynn cp`.
+//!
+//! **Invariant:** the receiver changes nothing outside of the destination, whatever the stream holds, and nothing at all if the
+//! stream is cut off.
+
+#![forbid(unsafe_code)]
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+/// The name of the file or directory in the tar stream. The receiver chooses its real name.
+const ROOT: &str = "content";
+/// The last entry, because a tar stream that ends between two entries looks complete.
+const END: &str = "end";
+
+/// Writes `path` to a stream. Symbolic links inside of a directory stay links.
+pub fn pack(path: &Path, to: impl Write) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let mut archive = tar::Builder::new(to);
+    archive.follow_symlinks(false);
+    if path.is_dir() {
+        archive.append_dir_all(ROOT, &path)?;
+    } else {
+        archive.append_path_with_name(&path, ROOT)?;
+    }
+
+    let mut end = tar::Header::new_gnu();
+    end.set_size(0);
+    end.set_mode(0o600);
+    archive.append_data(&mut end, END, io::empty())?;
+    archive.into_inner()?.flush()
+}
+
+/// Reads a stream of [`pack`] into `destination`, or into `destination/name` if that is an existing directory.
+pub fn unpack(mut from: impl Read, destination: &Path, name: &OsStr) -> io::Result<()> {
+    let destination = std::path::absolute(destination)?;
+    let (parent, target) = match destination.parent() {
+        Some(parent) if !destination.is_dir() => (parent, destination.clone()),
+        _ => (destination.as_path(), destination.join(name)),
+    };
+
+    let staging = tempfile::Builder::new().prefix(".flynn-cp").tempdir_in(parent)?;
+    tar::Archive::new(&mut from).unpack(staging.path())?;
+    io::copy(&mut from, &mut io::sink())?;
+    if !staging.path().join(END).exists() {
+        return Err(io::Error::other("the copy was cut off"));
+    }
+    merge(staging.path().join(ROOT), target)
+}
+
+/// Moves `from` to `to`. Other files in an existing directory stay. No symbolic link is followed.
+fn merge(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    let is_directory = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
+    if !is_directory(&from) || !is_directory(&to) {
+        return fs::rename(from, to);
+    }
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        merge(entry.path(), to.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_is_cut_off_leaves_the_old_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (source, target) = (dir.path().join("new"), dir.path().join("old"));
+        fs::write(&source, "new").unwrap();
+        fs::write(&target, "old").unwrap();
+        let mut stream = Vec::new();
+        pack(&source, &mut stream).unwrap();
+
+        for length in [0, 514, 1024] {
+            unpack(&stream[..length], &target, "new".as_ref()).unwrap_err();
+            assert_eq!(fs::read(&target).unwrap(), b"old");
+        }
+        unpack(&stream[..], &target, "new".as_ref()).unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"new");
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_link_from_an_earlier_copy_does_not_lead_out_of_the_destination() {
+        let dir = tempfile::tempdir().unwrap();
+        for path in ["source/link", "target/source", "outside"] {
+            fs::create_dir_all(dir.path().join(path)).unwrap();
+        }
+        fs::write(dir.path().join("source/link/file"), "").unwrap();
+        std::os::unix::fs::symlink(dir.path().join("outside"), dir.path().join("target/source/link")).unwrap();
+        let mut stream = Vec::new();
+        pack(&dir.path().join("source"), &mut stream).unwrap();
+
+        unpack(&stream[..], &dir.path().join("target"), "source".as_ref()).unwrap_err();
+        assert!(!dir.path().join("outside/file").exists());
+    }
+}

@@ -1,0 +1,110 @@
+//! Restarts, commands and resource usage of running jobs.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use flynn_types::controller::{Job, JobState, JobUsage};
+use flynn_types::host::exec::PROTOCOL;
+use futures_util::StreamExt as _;
+use hyper_util::rt::TokioIo;
+
+use super::{find, host_error};
+use crate::api::endpoints::Endpoints;
+use crate::auth::Identity;
+use crate::error::{Result, forbidden, invalid};
+use crate::hosts::{self, Host};
+use crate::scheduler;
+use crate::state::ApiState;
+use crate::store::{self, HasUuid as _};
+
+/// The time over which the use of the CPU is measured.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CONCURRENT_SAMPLES: usize = 100;
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .post("/apps/{app}/jobs/{job}/restart", "Replace a job; repeat the request until it has stopped", restart)
+        .post("/apps/{app}/jobs/{job}/exec", "Run a command in a job, with Upgrade: flynn-exec/0", exec)
+        .get("/apps/{app}/usage", "CPU and memory of an app's running jobs", usage)
+}
+
+async fn restart(State(api): State<ApiState>, Path((app, job)): Path<(String, String)>) -> Result<()> {
+    let job = find(&api, &app, &job).await?;
+    if store::app::get(&mut *api.sql().await?, &app).await?.is_system() {
+        return Err(invalid("", "the jobs of a system app restart in an order of their own: restart the whole app"));
+    }
+    scheduler::restart(&api, &job.uuid).await
+}
+
+async fn exec(
+    State(api): State<ApiState>,
+    Path((app, job)): Path<(String, String)>,
+    mut request: Request,
+) -> Result<Response> {
+    let job = find(&api, &app, &job).await?;
+    let is_admin = request.extensions().get::<Identity>().is_some_and(Identity::is_admin);
+    if !is_admin && !is_ordinary(&api, &job).await? {
+        return Err(forbidden("entering a build, a one-off job or a system app requires a cluster key"));
+    }
+    if !matches!(job.state, Some(JobState::Starting | JobState::Up)) {
+        return Err(invalid("", format!("job {} is not running", job.name().unwrap_or(job.uuid))));
+    }
+
+    let upgrade = hyper::upgrade::on(&mut request);
+    // The upgraded connection starts after the body, so the body has to be read.
+    let _ = axum::body::to_bytes(request.into_body(), 1 << 10).await;
+    let mut host = hosts::find(&api, &job.host_id).await?.client.exec(&job.id).await.map_err(host_error)?;
+    api.tasks.spawn(api.shutdown.clone().run_until_cancelled_owned(async move {
+        if let Ok(client) = upgrade.await {
+            let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut host).await; // either side may hang up
+        }
+    }));
+    Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, PROTOCOL)])
+        .into_response())
+}
+
+/// Whether the job has no privileges or secrets beyond those of the code that a token for its app could deploy.
+async fn is_ordinary(api: &ApiState, job: &Job) -> Result<bool> {
+    let mut sql = api.sql().await?;
+    let app = store::app::get(&mut sql, &job.app_id).await?;
+    let formations = store::formation::of_app(&mut sql, app.uuid()?).await?;
+    let is_scaled = formations.iter().any(|it| it.release_id == job.release_id && it.processes.contains_key(&job.kind));
+    Ok(!app.is_system() && is_scaled && job.name().is_some())
+}
+
+async fn usage(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<JobUsage>>> {
+    let mut sql = api.sql().await?;
+    let app = store::app::get(&mut sql, &app).await?;
+    let mut jobs = store::job::of_app(&mut sql, app.uuid()?).await?;
+    drop(sql);
+    jobs.retain(|job| matches!(job.state, Some(JobState::Starting | JobState::Up)));
+    let hosts = &if jobs.is_empty() { Vec::new() } else { hosts::all(&api).await? };
+
+    let samples = futures_util::stream::iter(jobs).map(|job| async move {
+        let sampled = tokio::time::timeout(USAGE_TIMEOUT, sample(hosts, &job)).await.ok().flatten();
+        let unknown = || JobUsage { error: format!("{} has no figures for it", job.host_id), ..JobUsage::default() };
+        let usage = sampled.unwrap_or_else(unknown);
+        JobUsage { job, ..usage }
+    });
+    Ok(Json(samples.buffered(MAX_CONCURRENT_SAMPLES).collect().await))
+}
+
+async fn sample(hosts: &[Host], job: &Job) -> Option<JobUsage> {
+    let host = &hosts.iter().find(|host| host.id == job.host_id)?.client;
+    // The host reports the use of the CPU since the previous request.
+    host.job_stats(&job.id).await.ok()?;
+    tokio::time::sleep(SAMPLE_INTERVAL).await;
+    let stats = host.job_stats(&job.id).await.ok()?;
+
+    Some(JobUsage {
+        cpu_percent: stats.cpu_usage_percent.unwrap_or_default(),
+        memory_bytes: stats.memory_usage_bytes.saturating_sub(stats.memory_cache_bytes),
+        memory_limit_bytes: stats.memory_limit_bytes,
+        tasks: stats.pids_current,
+        ..JobUsage::default()
+    })
+}

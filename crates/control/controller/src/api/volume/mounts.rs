@@ -1,0 +1,91 @@
+//! The paths at which an app has volumes, and their sizes.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use flynn_types::controller::{VolumeMount, volume_meta};
+use flynn_types::error::ApiError;
+
+use crate::api::endpoints::Endpoints;
+use crate::api::job::host_error;
+use crate::api::release::current_of;
+use crate::error::{Result, invalid};
+use crate::hosts;
+use crate::input::Input;
+use crate::state::ApiState;
+use crate::store::{self, HasUuid as _};
+
+/// A file system with a journal needs this much, and ext4 holds no larger file.
+const SIZES: std::ops::RangeInclusive<i64> = (16 << 20)..=(15 << 40);
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .get("/apps/{app}/volume-mounts", "Paths at which an app has volumes in every release", list)
+        .put("/apps/{app}/volume-mounts", "Add such a path, or resize its volumes", put)
+        .request::<VolumeMount>()
+        .delete("/apps/{app}/volume-mounts/{type}", "Remove such a path (?path=); the volumes stay", delete)
+}
+
+async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<VolumeMount>>> {
+    let mut sql = api.sql().await?;
+    let app = store::app::get(&mut sql, &app).await?;
+    let mounts = store::volume_mount::of_apps(&mut sql, &[app.uuid()?]).await?;
+    Ok(Json(mounts.into_iter().map(|(_, mount)| mount).collect()))
+}
+
+async fn put(State(api): State<ApiState>, Path(app): Path<String>, Input(mount): Input<VolumeMount>) -> Result<()> {
+    check(&mount)?;
+    let mut sql = api.sql().await?;
+    let app = store::app::get(&mut sql, &app).await?;
+    let mut volumes = super::managed(&mut sql, &app).await?;
+    let release = current_of(&mut sql, &app).await?.unwrap_or_default();
+    if release.processes.get(&mount.job_type).is_some_and(|process| process.omni) {
+        return Err(invalid("job_type", "is an omni type, whose volumes are a part of its release"));
+    }
+
+    // The size is stored even if a volume cannot take it, because restoring a snapshot is the way to such a size.
+    store::volume_mount::upsert(&mut sql, app.uuid()?, &mount).await?;
+    drop(sql);
+    volumes.retain(|volume| volume.job_type == mount.job_type && volume.path == mount.path && volume.owner().is_some());
+    for volume in volumes.iter().filter(|_| mount.size_bytes > 0) {
+        let host = hosts::find(&api, &volume.host_id).await?.client;
+        if host.volume(&volume.id).await.map_err(host_error)?.meta.get(volume_meta::SIZE)
+            == Some(&mount.size_bytes.to_string())
+        {
+            continue;
+        }
+        host.resize_volume(&volume.id, mount.size_bytes).await.map_err(|err| {
+            ApiError::conflict(format!(
+                "{err}. Only new volumes get this size: take a snapshot of {}, and restore it",
+                volume.id
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+fn check(mount: &VolumeMount) -> Result<()> {
+    if mount.job_type.is_empty() {
+        return Err(invalid("job_type", "must name a process type"));
+    }
+    let is_plain = |rest: &str| rest.split('/').all(|part| !["", ".", ".."].contains(&part));
+    if !mount.path.strip_prefix('/').is_some_and(is_plain) {
+        return Err(invalid("path", format!("must be an absolute path such as /data, not {:?}", mount.path)));
+    }
+    if mount.size_bytes != 0 && !SIZES.contains(&mount.size_bytes) {
+        return Err(invalid("", "the size of a volume must be between 16MB and 15TB"));
+    }
+    Ok(())
+}
+
+async fn delete(
+    State(api): State<ApiState>,
+    Path((app, job_type)): Path<(String, String)>,
+    Query(parameters): Query<BTreeMap<String, String>>,
+) -> Result<()> {
+    let path = parameters.get("path").ok_or_else(|| invalid("path", "must be given"))?;
+    let mut sql = api.sql().await?;
+    let app = store::app::get(&mut sql, &app).await?;
+    store::volume_mount::delete(&mut sql, app.uuid()?, &job_type, path).await
+}

@@ -1,0 +1,126 @@
+//! Starts the job of a scheduled run, and follows it to its end. Each step is safe to repeat, also by two controllers at once.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use flynn_host_client::Client as HostClient;
+use flynn_types::controller::{RunState, ScheduledRun};
+use flynn_types::error::with_causes;
+use flynn_types::host::attach::{FLAG_LOGS, FLAG_STDERR, FLAG_STDOUT, Frame};
+use flynn_types::host::{ActiveJob, AttachRequest};
+use tokio::time::timeout;
+use tracing::debug;
+use uuid::Uuid;
+
+use super::MAX_DELAY;
+use crate::api::{JobPlan, host_error};
+use crate::error::{Error, Result};
+use crate::state::ApiState;
+use crate::store::schedule::ActiveRun;
+use crate::{hosts, store};
+
+/// The process type whose limits the jobs get.
+const PROCESS_TYPE: &str = "cron";
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_OUTPUT_BYTES: usize = 64 << 10;
+
+pub(super) async fn advance(api: &ApiState, mut active: ActiveRun) {
+    let problem = match timeout(STEP_TIMEOUT, step(api, &mut active)).await {
+        Ok(Ok(())) => return,
+        Ok(Err(Error::Api(err))) if !err.retry && active.run.job_id.is_empty() => err.message,
+        Ok(Err(err)) if active.silence > MAX_DELAY => with_causes(&err),
+        Err(_) if active.silence > MAX_DELAY => "its host does not answer".to_owned(),
+        _ => return,
+    };
+    let failed = ScheduledRun { state: RunState::Failed, reason: problem, ..active.run.clone() };
+    if let Err(err) = save(api, &mut active, failed).await {
+        debug!(err = with_causes(&err), "cannot record a failed run");
+    }
+}
+
+async fn step(api: &ApiState, active: &mut ActiveRun) -> Result<()> {
+    if active.run.job_id.is_empty() {
+        let job_id = format!("{}-{}", choose_host(api, active).await?, Uuid::new_v4());
+        let placed = ScheduledRun { job_id, ..active.run.clone() };
+        if !save(api, active, placed).await? {
+            return Ok(());
+        }
+    }
+
+    let run = active.run.clone();
+    let host = hosts::find(api, run.job_id.split('-').next().unwrap_or_default()).await?.client;
+    let next = match host.job(&run.job_id).await {
+        Ok(job) if job.status.is_active() => ScheduledRun { state: RunState::Running, ..run },
+        Ok(job) => ended(&host, &job, run).await,
+        Err(err) if err.is_not_found() && run.state == RunState::Starting => {
+            // The host was chosen before its drain began, and no other one may take its place.
+            let job = plan(api, active).await?.host_job(&run.job_id, false);
+            host.add_job_even_draining(&job).await.map_err(host_error)?;
+            ScheduledRun { state: RunState::Running, ..run }
+        }
+        Err(err) => return Err(host_error(err)),
+    };
+    save(api, active, next).await.map(drop)
+}
+
+async fn plan(api: &ApiState, active: &ActiveRun) -> Result<JobPlan> {
+    JobPlan::of_command(api, &active.app_id, PROCESS_TYPE, &active.args).await
+}
+
+/// The choice is final, so it passes over a host that has just died and is still registered.
+async fn choose_host(api: &ApiState, active: &ActiveRun) -> Result<String> {
+    for host in plan(api, active).await?.hosts(api).await? {
+        if matches!(timeout(PROBE_TIMEOUT, host.client.status()).await, Ok(Ok(_))) {
+            return Ok(host.id);
+        }
+    }
+    Err(flynn_types::error::ApiError::unavailable("no host answers").into())
+}
+
+async fn ended(host: &HostClient, job: &ActiveJob, run: ScheduledRun) -> ScheduledRun {
+    let (state, reason) = match (&job.error, job.exit_status) {
+        (Some(error), _) => (RunState::Failed, error.clone()),
+        _ if job.force_stop => (RunState::Failed, "it was stopped".to_owned()),
+        (None, Some(0)) => (RunState::Succeeded, String::new()),
+        (None, status) => (RunState::Failed, format!("exit status {}", status.unwrap_or(-1))),
+    };
+    let mut output = VecDeque::new();
+    let _ = timeout(OUTPUT_TIMEOUT, read_output(host, &run.job_id, &mut output)).await; // a part is better than nothing
+    let output = String::from_utf8_lossy(output.make_contiguous()).replace('\0', "");
+    ScheduledRun { state, reason, output, ..run }
+}
+
+/// Keeps the end of a job's log.
+async fn read_output(host: &HostClient, job: &str, output: &mut VecDeque<u8>) -> Option<()> {
+    let request = AttachRequest {
+        job_id: job.to_owned(),
+        flags: FLAG_LOGS | FLAG_STDOUT | FLAG_STDERR,
+        ..AttachRequest::default()
+    };
+    let (_sender, mut receiver) = host.attach(&request).await.ok()?;
+    receiver.attached().await.ok()?;
+    while let Frame::Data { payload, .. } = receiver.next().await.ok()?? {
+        output.extend(payload);
+        output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
+    }
+    Some(())
+}
+
+/// Returns `false` if another controller has changed the run.
+async fn save(api: &ApiState, active: &mut ActiveRun, next: ScheduledRun) -> Result<bool> {
+    if !store::schedule::update_run(&mut *api.sql().await?, &active.run, &next).await? {
+        return Ok(false);
+    }
+    if next.state != active.run.state {
+        let event = match next.state {
+            RunState::Running => "has started".to_owned(),
+            RunState::Failed => format!("failed: {}", next.reason),
+            state => state.as_str().to_owned(),
+        };
+        flynn_app_log::write(&active.app_id, format!("run {} of schedule {} {event}", next.id, next.schedule));
+    }
+    active.run = next;
+    Ok(true)
+}
