@@ -59,6 +59,7 @@ struct Probe {
 fn probe(method: &Method, ip: &str, port: u16, path: &str, outcome: Outcome) -> Probe {
     let uuid = uuid::Uuid::nil().to_string();
     let path = path.replace("{volume}", &uuid).replace("{content}", &uuid).replace("{ip}", "127.0.0.1");
+    let path = path.replace("{memory}", "1");
     let target = format!("{ip} {port} {}", path.replace(['{', '}', '*'], ""));
     Probe { method: method.clone(), target, outcome, is_exact: false }
 }

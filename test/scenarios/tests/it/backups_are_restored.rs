@@ -64,13 +64,15 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     let user = User::at(&platform).unwrap();
     let site = Repository::new(&platform, &user, "site");
     site.commit("index.html", "before\n");
-    site.run("flynn create site; git push -q flynn main");
+    site.run("flynn create site; flynn deployment min-uptime 0; git push -q flynn main");
     platform.wait_for_response("site", "before", CHANGE_TIMEOUT).unwrap();
     succeeds(&user, &["-a", "site", "resource", "add", "postgres"]);
     succeeds(&user, &["-a", "site", "env", "set", "COLOUR=red"]);
     site.run("flynn pg psql -- -qc 'CREATE TABLE fish AS SELECT generate_series(1, 100) n'");
     succeeds(&user, &["-a", "site", "scale", "web=2"]);
     succeeds(&user, &["-a", "site", "route", "add", "http", "-s", "site-web", "www.site.test"]);
+    site.run("flynn cron add @yearly echo report; flynn route add http --basic-auth ann:s3cret staff.site.test");
+    site.run("flynn resource add postgres --as BIRDS; flynn pg psql --resource BIRDS -- -c 'CREATE TABLE owls ()'");
     let backup = platform.cluster.dir().join("cluster.tar");
     succeeds(&user, &["cluster", "backup", "-q", "--file", backup.to_str().unwrap()]);
 
@@ -79,8 +81,8 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     nothing_changes_without_confirmation(&platform, &user, &backup);
     a_restore_is_interrupted(&platform, &user, &backup);
     let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]);
-    let left = "site REPLACES the app and its database, which an earlier restore has left unfinished";
-    assert_contains(&restored.stderr, &[left, "site: replaced"]);
+    let left = ", which an earlier restore has left unfinished";
+    assert_contains(&restored.stderr, &["site REPLACES the app and its", left, "site: replaced"]);
     wait_for_page(&platform, "site.demo.localhost", "before");
     wait_for_page(&platform, "www.site.test", "before");
     assert_eq!(rows(&user, "site", "fish"), "100");
@@ -132,7 +134,7 @@ fn nothing_changes_without_confirmation(platform: &Platform, user: &User<'_>, ba
         [("", 1, "nothing was changed: no confirmation was entered"), ("no\n", 0, "Nothing was changed.")]
     {
         let output = user.flynn_with(["cluster", "restore", "-q", "--file", file], input.as_bytes()).unwrap();
-        assert_contains(&output.stderr, &["site REPLACES the app and its database", message]);
+        assert_contains(&output.stderr, &["site REPLACES the app and its", "database", message]);
         assert_eq!(output.status, status);
     }
     assert_eq!(rows(user, "site", "birds"), "0");
@@ -179,6 +181,9 @@ fn into_another_cluster(backup: &Path, site: &Repository<'_>) {
     // A user who has the code can push to the new cluster.
     let moved = Repository::new(&platform, &user, "moved");
     moved.run(&format!("git pull -q {}; flynn -a site remote add -y", site.dir().display()));
+    assert_contains(&moved.run("flynn cron; flynn releases"), &["echo report", "Set COLOUR"]);
+    moved.run("flynn pg psql --resource BIRDS -- -c 'TABLE owls'");
+    assert_contains(&fetch(&platform, "staff.site.test").unwrap_err(), &["401"]);
     moved.commit("index.html", "moved\n");
     moved.run("git push -q flynn main");
     wait_for_page(&platform, "site.other.localhost", "moved");

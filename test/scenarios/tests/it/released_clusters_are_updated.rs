@@ -47,6 +47,29 @@ fn push_shop<'a>(servers: &Servers, user: &'a User<'a>) -> (Repository<'a>, App)
     )
 }
 
+/// Pushes an app to which the earlier release has given two volumes and two databases. Each start leaves a file.
+fn push_diary<'a>(servers: &Servers, user: &'a User<'a>) -> Repository<'a> {
+    let diary = Repository::new(&servers.platform, user, "diary");
+    diary.commit("Procfile", "web: touch /data/$DAY; /runner/static .\n");
+    diary.commit("volume.json", r#"{"env": {"DAY": "1"}, "processes": {"web": {"volumes": [{"path": "/data"}]}}}"#);
+    diary.run("flynn create diary; git push flynn main; flynn resource add postgres; flynn resource add postgres");
+    diary.run("flynn release update volume.json; flynn env set DAY=2; flynn env get DATABASE_URL >url");
+    diary
+}
+
+fn volumes_and_databases_are_adopted(diary: &Repository<'_>) {
+    diary.run("flynn env set DAY=3");
+    assert_eq!(diary.run("flynn exec web.1 ls /data"), "2\n3\n");
+    diary.run("flynn volume attach $(flynn volume --wide | awk '/detached/ { print $1 }')");
+    assert_eq!(diary.run("flynn exec web.1 ls /data"), "1\n3\n");
+
+    // These releases had no database, and the other one.
+    for position in [1, 2] {
+        diary.run(&format!("../old-flynn release rollback -y $(flynn release -q | tail -n {position} | head -n 1)"));
+        assert_eq!(diary.run("flynn exec web.1 printenv DATABASE_URL"), diary.run("cat url"));
+    }
+}
+
 fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
     repository.commit("index.html", content);
     repository.run("git push flynn main");
@@ -82,6 +105,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     let user = User::at(platform).unwrap();
     let (repository, shop) = push_shop(&servers, &user);
     let bridge_address = servers.run(1, BRIDGE_ADDRESS).unwrap();
+    let diary = push_diary(&servers, &user);
     servers.release(FIRST).unwrap();
     repository.run("flynn cluster backup --file ../backup.tar");
     let ((state, load), writes) = while_writing(platform, &shop, &HOSTS, |writer| {
@@ -106,6 +130,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     })
     .unwrap();
     deploy(&servers, &repository, "after");
+    volumes_and_databases_are_adopted(&diary);
 
     for host in platform.cluster.hosts() {
         host.kill().unwrap();
