@@ -196,7 +196,7 @@ pub(super) async fn make_current(change: &mut Change, app: &App, release: &Relea
     attachments::settle(change.sql(), app).await?;
     history::catch_up(change.sql(), app).await?;
     if let Some(entry) = history::record_switch(change.sql(), app, release.uuid()?).await? {
-        change.log(&app.id, format!("v{} is the current release", entry.number));
+        change.log(&app.id, format!("v{} is the current release: {}", entry.number, entry.description));
     }
 
     let prev_release = current_of(change.sql(), app).await?;
