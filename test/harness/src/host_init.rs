@@ -34,6 +34,8 @@ pub(crate) struct InitConfig {
 
 /// Holds this process's pid in the machine's namespace; written when the host is ready.
 pub(crate) const PID_FILE: &str = "init.pid";
+/// Holds the host's `mountinfo` from before it mounted anything: copies of what the machine had mounted at the boot.
+pub(crate) const INHERITED_MOUNTS_FILE: &str = "inherited-mounts";
 
 type Mountpoint<'a> = (&'a str, &'a Path, &'a str, MsFlags, &'a str);
 
@@ -48,6 +50,8 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
 
     let outer = std::fs::read_link("/proc/self").context("read /proc/self")?;
     nix::unistd::sethostname(&config.hostname).context("set the host name")?;
+    let inherited = std::fs::read("/proc/self/mountinfo").context("read the inherited mounts")?;
+    std::fs::write(dir.join(INHERITED_MOUNTS_FILE), inherited).context("record the inherited mounts")?;
     mount_system_dirs(dir, &config)?;
     if let Some(image) = &config.root_image {
         enter_own_root(dir, image)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
+use crate::host_init::INHERITED_MOUNTS_FILE;
 use crate::pool;
 use crate::process::{ProcessId, in_namespaces};
 use crate::record::Record;
@@ -18,6 +19,7 @@ const TUNNEL: &str = " flynn-host tunnel";
 /// Everything the kernel holds for a host, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory {
+    /// Other than the machine's, which unrelated processes may change between two boots of the host.
     pub mounts: BTreeSet<String>,
     pub interfaces: BTreeSet<String>,
     pub cgroups: BTreeSet<String>,
@@ -32,6 +34,7 @@ pub struct Inventory {
 impl Inventory {
     pub(crate) fn take(init: ProcessId, cgroup: &str, dir: &Path, daemons: &[ProcessId]) -> anyhow::Result<Self> {
         let mounts = std::fs::read_to_string(init.proc("mountinfo")).context("read the host's mounts")?;
+        let inherited = std::fs::read_to_string(dir.join(INHERITED_MOUNTS_FILE)).context("read inherited mounts")?;
         let links = std::fs::read_to_string(init.proc("net/dev")).context("read the host's interfaces")?;
         let links = links.lines().skip(2).filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned()));
         let namespace = crate::process::namespace(init.pid, "pid").context("the host is down")?;
@@ -47,7 +50,7 @@ impl Inventory {
         let (tunnels, others): (Vec<_>, Vec<_>) = others.map(|id| describe(*id)).partition(|it| it.ends_with(TUNNEL));
         let tunnels = (1..=tunnels.len()).map(|number| format!("number {number} of{TUNNEL}"));
         Ok(Self {
-            mounts: mounts.lines().filter_map(|line| line.split(' ').nth(4).map(str::to_owned)).collect(),
+            mounts: own_mount_points(&mounts, &inherited),
             interfaces: links.collect(),
             cgroups: cgroup_dirs(cgroup).iter().map(|path| path.display().to_string()).collect(),
             loops: loop_files(dir),
@@ -75,6 +78,19 @@ impl Inventory {
             .flat_map(|(kind, now, then)| now.difference(then).map(move |name| format!("{kind} {name}")))
             .collect()
     }
+}
+
+/// Returns the mount points of `mounts` that are not in `inherited`. Both have the format of `mountinfo`.
+fn own_mount_points(mounts: &str, inherited: &str) -> BTreeSet<String> {
+    // Neither is enough alone: the kernel reuses ids, and a host may mount over an inherited mount.
+    fn id_and_point(line: &str) -> Option<(&str, &str)> {
+        let mut fields = line.split(' ');
+        Some((fields.next()?, fields.nth(3)?))
+    }
+
+    let inherited: BTreeSet<_> = inherited.lines().filter_map(id_and_point).collect();
+    let own = mounts.lines().filter_map(id_and_point).filter(|mount| !inherited.contains(mount));
+    own.map(|(_, point)| point.to_owned()).collect()
 }
 
 fn describe(id: ProcessId) -> String {

@@ -133,6 +133,15 @@ fn a_power_cut_takes_everything_but_the_disk() {
 }
 
 #[test]
+fn the_inventory_leaves_out_inherited_mounts() {
+    let cluster = Cluster::up(options(1)).unwrap();
+    let mounts = cluster.host(0).inventory().unwrap().mounts;
+    assert!(!mounts.contains("/") && !mounts.contains("/dev"), "{mounts:?}");
+    assert!(mounts.contains("/proc"), "the host mounts its own over the machine's: {mounts:?}");
+    cluster.down().unwrap();
+}
+
+#[test]
 fn killing_or_freezing_the_daemon_leaves_the_host_running() {
     let cluster = Cluster::up(options(1)).unwrap();
     let host = cluster.host(0);
