@@ -340,8 +340,14 @@ fn a_failed_sync_is_reported_and_never_counts_as_success() {
     let mut points: Vec<_> = workload.points(&SYNCS, false).into_iter().collect();
     points.shuffle(&mut random);
     let mut failures = 0;
-    let rounds = repeats();
+    // The number of syncs varies between runs, so a round may never reach its point. Another round then replaces it.
+    let desired = repeats();
+    let rounds = 2 * desired + 10;
     for (round, point) in points.iter().cycle().take(rounds).enumerate() {
+        if failures == desired {
+            break;
+        }
+
         let before = log(workload.node).len();
         let tracer = workload.node.host.launch_daemon_with_fault(&SyscallFault {
             calls: vec![point.call.clone()],
@@ -376,6 +382,6 @@ fn a_failed_sync_is_reported_and_never_counts_as_success() {
         workload.check(ExtraFault::PowerCut);
         workload.clean_up();
     }
-    assert!(failures * 2 >= rounds, "a sync failed in {failures} of {rounds} rounds");
+    assert_eq!(failures, desired, "a sync failed in {failures} of {rounds} rounds");
     cluster.down().unwrap();
 }
