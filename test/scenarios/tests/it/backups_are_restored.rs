@@ -153,9 +153,8 @@ fn a_restore_is_interrupted(platform: &Platform, user: &User<'_>, backup: &Path)
     let jobs = platform.call(Method::GET, "/apps/postgres/jobs", Value::Null).unwrap();
     let is_restore = |job: &&Value| job["state"] == "up" && job["args"][1] == "restore";
     let job = jobs.as_array().unwrap().iter().find(is_restore).unwrap_or_else(|| panic!("no restore in {jobs}"));
-    platform
-        .call(Method::DELETE, &format!("/apps/postgres/jobs/{}", job["id"].as_str().unwrap()), Value::Null)
-        .unwrap();
+    // The client waits for as long as a job may take to stop.
+    succeeds(user, &["-a", "postgres", "kill", job["id"].as_str().unwrap()]);
     let output = restore.wait_with_output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
