@@ -47,7 +47,7 @@ impl Client {
         self.http.send(Method::DELETE, &url).await
     }
 
-    /// Gives a volume to the job with this number, and detaches the volume that the job had.
+    /// Attaches a volume to the job with this number, and detaches the volume that the job had.
     pub async fn attach_volume(&self, app: &str, volume: &str, number: u32) -> Result<Volume, ClientError> {
         self.http.send_json(Method::PUT, &app_path(app, &["volumes", volume, "number", &number.to_string()]), &()).await
     }

@@ -68,7 +68,7 @@ impl Hooks {
         Ok(Self { env, dir: dirs.app.clone(), exports: Vec::new() })
     }
 
-    /// Tells the built-in buildpacks that the user has chosen them, so that they neither give way to each other nor run each other.
+    /// Marks the built-in buildpacks as chosen by the user, so that none of them defers to another or runs another.
     pub(crate) fn mark_buildpacks_as_named(&mut self) {
         self.env.insert("FLYNN_NAMED_BUILDPACK".into(), "true".into());
     }

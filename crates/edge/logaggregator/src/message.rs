@@ -102,7 +102,7 @@ impl Message {
         Ok(Self { raw: raw.into(), micros, seq, stream, host, app, process, text: offset(text) })
     }
 
-    /// Gives the line the form of all others, so that snapshots carry it too.
+    /// Formats the line like all other log messages, so that snapshots include it.
     pub(crate) fn of_platform(line: &flynn_app_log::Line) -> Result<Self, ParseError> {
         let (time, text) = (line.time.to_rfc3339(), line.text.replace(char::is_control, " "));
         Self::parse(format!("<134>1 {time} - {} - FLYNN [flynn seq=\"0\"] {text}", line.app).as_bytes())

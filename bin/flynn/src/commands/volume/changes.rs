@@ -154,7 +154,7 @@ pub(super) async fn restore(controller: &Client, app: &str, arguments: &Argument
     switch(controller, app, &controller.copy_snapshot(app, id).await?, number).await
 }
 
-/// Gives the volume to a job, and waits until that job runs on it.
+/// Attaches the volume to a job, and waits until that job runs on it.
 async fn switch(controller: &Client, app: &str, volume: &Volume, number: u32) -> Result<(), Failure> {
     let name = format!("{}.{number}", volume.job_type);
     let mut volumes = controller.app_volumes(app).await?.into_iter();

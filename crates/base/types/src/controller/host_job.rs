@@ -108,7 +108,7 @@ impl JobTemplate<'_> {
     }
 }
 
-/// Gives a job of `release` its number, and the variables that hold its short name.
+/// Sets the number of a job of `release`, and the variables that hold its short name.
 pub fn number_job(job: &mut Job, release: &Release, number: u32) {
     let name = super::job::job_name(job.meta(metadata::TYPE), number);
     job.metadata.insert(JOB_NUMBER.to_owned(), number.to_string());
