@@ -4,6 +4,7 @@
 if [ -f "$HOME/.cargo/env" ]; then . "$HOME/.cargo/env"; fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
 compiler=$PWD/script/lib/rustc
+. script/lib/dashboard.sh
 
 dev_cargo() { RUSTC_WORKSPACE_WRAPPER=$compiler cargo "$@"; }
 
@@ -15,9 +16,10 @@ build_without_warnings() {
 }
 
 # Builds all programs, and copies the two that run in containers to target/programs. There, a plain `cargo build` cannot
-# replace the static flynn-init by a dynamic one.
+# replace the static flynn-init by a dynamic one. Also builds the dashboard, which the image flynn-system needs.
 build_programs() {
   local program
+  build_dashboard || return
   dev_cargo build --quiet --workspace --bins --examples || return
   mkdir -p "$target/programs"
   for program in flynn-init flynn-system; do

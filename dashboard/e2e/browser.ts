@@ -1,0 +1,62 @@
+// Does one step of a cluster scenario in Chromium.
+
+import { existsSync, mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { chromium } from "playwright-core";
+
+import { accept, authorize, enableTotp, login, sso } from "./steps.ts";
+import { Visit } from "./visit.ts";
+
+const ACTION_TIMEOUT_MS = 60_000;
+
+const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER] browser STEP
+
+  accept URL EMAIL PASSWORD               accepts an invitation and prints the login command
+  login URL EMAIL PASSWORD [TOTP_SECRET]  logs in
+  enable-totp URL PASSWORD                turns on the second factor and prints its secret
+  sso URL LOGIN_NAME                      logs in at identity-provider and prints the login command
+  authorize URL                           consents, then prints the code or follows the redirect`;
+
+const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: string[]) => Promise<string> }> = {
+  accept: { required: 3, run: accept },
+  login: { required: 3, run: login },
+  "enable-totp": { required: 2, run: enableTotp },
+  sso: { required: 2, run: sso },
+  authorize: { required: 1, run: authorize },
+};
+
+const [name = "", ...values] = process.argv.slice(2);
+const step = STEPS[name];
+const { PROFILE, ADDRESS, DOMAIN } = process.env;
+if (!step || values.length < step.required || !PROFILE || !ADDRESS || !DOMAIN) {
+  console.error(USAGE);
+  process.exit(2);
+}
+
+// A profile of Chromium's own would lose the cookies that have no expiry date.
+mkdirSync(PROFILE, { recursive: true });
+const cookies = join(PROFILE, "cookies.json");
+
+const browser = await chromium.launch({
+  executablePath: "/usr/bin/chromium",
+  args: [`--host-resolver-rules=MAP *.${DOMAIN} ${ADDRESS}`, "--no-proxy-server", "--disable-gpu"],
+});
+const context = await browser.newContext({
+  ignoreHTTPSErrors: true,
+  storageState: existsSync(cookies) ? cookies : undefined,
+});
+context.setDefaultTimeout(ACTION_TIMEOUT_MS);
+const visit = new Visit(await context.newPage());
+
+try {
+  const output = await step.run(visit, ...values);
+  await context.storageState({ path: cookies });
+  if (output) console.log(output);
+} catch (error) {
+  process.exitCode = 1;
+  console.error(`${name} failed at ${visit.page.url()}: ${String(error)}`);
+  console.error(`The page shows:\n${await visit.page.locator("body").innerText()}`);
+  await visit.screenshot(`${name}-failed`);
+} finally {
+  await browser.close();
+}
