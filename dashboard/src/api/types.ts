@@ -15,6 +15,7 @@ export interface User {
   is_admin: boolean;
   has_password: boolean;
   has_second_factor: boolean;
+  has_single_sign_on: boolean;
   grants: Grant[];
 }
 

@@ -1,6 +1,5 @@
 import { useMutation } from "@tanstack/react-query";
 import { useState } from "react";
-import { useSearchParams } from "react-router";
 
 import { api } from "../api/client";
 import { refreshSession, useSession, useUser } from "../api/session";
@@ -168,9 +167,7 @@ function DisableTotp({ onClose }: FormProps) {
 
 function SsoSection() {
   const isOffered = useSession().has_sso;
-  const [query] = useSearchParams();
-  // The API does not say whether an account with a password is connected.
-  const isConnected = !useUser().has_password || query.has("connected");
+  const isConnected = useUser().has_single_sign_on;
   if (!isOffered) return <Section title="Single sign-on" description="This cluster has no identity provider." />;
 
   return (
@@ -179,7 +176,7 @@ function SsoSection() {
       description="Log in through your organisation's identity provider."
       badge={isConnected && <Badge isActive>Connected</Badge>}
     >
-      {!isConnected && <SsoButton next="/account?connected" label="Connect single sign-on" />}
+      {!isConnected && <SsoButton next="/account" label="Connect single sign-on" />}
     </Section>
   );
 }

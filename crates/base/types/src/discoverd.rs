@@ -57,6 +57,8 @@ pub fn is_platform_service(name: &str) -> bool {
 
 /// Key in instance metadata under which a controller publishes its API key to the platform.
 pub const SECRET_META: &str = "AUTH_KEY";
+/// A controller with this metadata accepts the keys of components.
+pub const COMPONENT_KEYS_META: &str = "COMPONENT_KEYS";
 
 /// How a service chooses its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -130,6 +132,14 @@ impl Instance {
         let mut public = self.clone();
         public.meta.remove(SECRET_META);
         public
+    }
+
+    /// Returns the key with which a component calls this controller. One of an earlier version knows only the cluster's key.
+    pub fn key_for(&self, component: &str) -> Option<String> {
+        let key = self.meta.get(SECRET_META)?;
+        let is_derived = key.split_once('.').is_some_and(|(name, _)| name == component);
+        let needs_deriving = self.meta.contains_key(COMPONENT_KEYS_META) && !is_derived;
+        Some(if needs_deriving { crate::access::component_key(key, component) } else { key.clone() })
     }
 
     /// Host and port parts of the address, brackets of IPv6 removed.

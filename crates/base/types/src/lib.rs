@@ -4,7 +4,7 @@
 //! apps, releases and jobs, [`router`] for routes, [`acme`] for managed certificates, [`build`] for the protocol
 //! between a build job and its receiver, [`image`] for artifacts and manifests, [`init`] for the protocol between
 //! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
-//! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to.
+//! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to, [`access`] for people.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod acme;
 pub mod build;
 pub mod controller;

@@ -1,15 +1,18 @@
 //! Settings.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use flynn_types::secret::Secret;
 
 use crate::auth::{Keys, TokenError, TokenKey};
+use crate::login::SingleSignOn;
 
 /// Longer than the database's statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 const DEFAULT_MAX_OBJECTS: i64 = 100_000;
+const DEFAULT_AUDIT_RETENTION_DAYS: i64 = 400;
 
 /// The controller's settings, except for its database.
 #[derive(Clone, Debug)]
@@ -21,11 +24,19 @@ pub struct Config {
     pub ca_cert: String,
     /// The cluster's domain; empty for no default routes.
     pub default_route_domain: String,
+    /// The name at which people log in; empty for one below the cluster's domain.
+    pub dashboard_domain: String,
+    /// The folder with the pages of that site.
+    pub dashboard_dir: PathBuf,
+    pub single_sign_on: Option<SingleSignOn>,
+    /// Whether downloads for a build follow the app's network rules. By default, they do unless the cluster predates that.
+    pub confine_fetches: Option<bool>,
+    pub audit_retention_days: i64,
     /// Default routes get automatic certificates while those are enabled.
     pub auto_tls: bool,
     /// Seed for generated app names.
     pub name_seed: Vec<u8>,
-    /// Enables the audit log.
+    /// Logs every request with its body.
     pub audit: bool,
     /// Origins that browsers may call from, with `*` and `?` as wildcards. `None` allows all.
     pub cors_origins: Option<Vec<String>>,
@@ -62,6 +73,9 @@ pub mod vars {
     pub const ACCESS_TOKEN_MAX_VALIDITY: &str = "ACCESS_TOKEN_MAX_VALIDITY";
     pub const CA_CERT: &str = "CA_CERT";
     pub const DEFAULT_ROUTE_DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
+    pub const DASHBOARD_DOMAIN: &str = "DASHBOARD_DOMAIN";
+    pub const AUDIT_RETENTION_DAYS: &str = "AUDIT_RETENTION_DAYS";
+    pub const CONFINE_BUILD_FETCHES: &str = "CONFINE_BUILD_FETCHES";
     pub const AUTO_TLS: &str = "AUTO_TLS";
     /// Hex of 10 bytes.
     pub const NAME_SEED: &str = "NAME_SEED";
@@ -91,6 +105,8 @@ pub enum ConfigError {
     Port { name: &'static str, text: String },
     #[error("{name} is {text:?}, it must be a positive number")]
     Limit { name: &'static str, text: String },
+    #[error("{name} is {text:?}, it must be {expected}")]
+    Invalid { name: &'static str, text: String, expected: &'static str },
 }
 
 impl Config {
@@ -101,6 +117,11 @@ impl Config {
             tokens: None,
             ca_cert: String::new(),
             default_route_domain: String::new(),
+            dashboard_domain: String::new(),
+            dashboard_dir: "/usr/share/flynn/dashboard".into(),
+            confine_fetches: None,
+            single_sign_on: None,
+            audit_retention_days: DEFAULT_AUDIT_RETENTION_DAYS,
             name_seed: vec![0; 10],
             auto_tls: false,
             audit: false,
@@ -112,6 +133,15 @@ impl Config {
             max_routes_per_app: DEFAULT_MAX_OBJECTS,
             max_jobs_per_process_type: DEFAULT_MAX_OBJECTS,
             request_timeout: REQUEST_TIMEOUT,
+        }
+    }
+
+    /// Returns the names that the site for logging in may have, the preferred one first.
+    pub(crate) fn dashboard_domains(&self) -> Vec<String> {
+        match (self.dashboard_domain.as_str(), self.default_route_domain.as_str()) {
+            ("", "") => Vec::new(),
+            ("", cluster) => vec![format!("dashboard.{cluster}"), format!("flynn-dashboard.{cluster}")],
+            (own, _) => vec![own.to_owned()],
         }
     }
 
@@ -140,24 +170,36 @@ impl Config {
             let parts = list(&var(name)).into_iter();
             parts.map(|text| text.parse::<u16>().map_err(|_| ConfigError::Port { name, text })).collect()
         };
-        let limit = |name: &'static str| match var(name) {
-            text if text.is_empty() => Ok(DEFAULT_MAX_OBJECTS),
+        let limit = |name: &'static str, default| match var(name) {
+            text if text.is_empty() => Ok(default),
             text => text.parse().ok().filter(|limit| *limit > 0).ok_or(ConfigError::Limit { name, text }),
         };
+        let dashboard_domain = var(vars::DASHBOARD_DOMAIN).to_ascii_lowercase();
+        // Under the API's own name, the site would hide the API.
+        if !dashboard_domain.is_empty()
+            && (!crate::api::is_domain(&dashboard_domain) || dashboard_domain.starts_with("controller."))
+        {
+            let expected = "a name of its own, such as login.example.com";
+            return Err(ConfigError::Invalid { name: vars::DASHBOARD_DOMAIN, text: dashboard_domain, expected });
+        }
         let origins = list(&var(vars::CORS_ALLOWED_ORIGINS));
         Ok(Self {
             keys,
             tokens,
             ca_cert: var(vars::CA_CERT),
             default_route_domain: var(vars::DEFAULT_ROUTE_DOMAIN),
+            dashboard_domain,
+            confine_fetches: var(vars::CONFINE_BUILD_FETCHES).parse().ok(),
+            single_sign_on: SingleSignOn::from_vars(&var)?,
+            audit_retention_days: limit(vars::AUDIT_RETENTION_DAYS, DEFAULT_AUDIT_RETENTION_DAYS)?,
             auto_tls: var(vars::AUTO_TLS) == "true",
             name_seed,
             audit: var(vars::AUDIT_LOG) == "true",
             cors_origins: Some(origins).filter(|origins| !origins.is_empty()),
             ports: Ports { http: ports(vars::ADDITIONAL_HTTP_PORTS)?, https: ports(vars::ADDITIONAL_HTTPS_PORTS)? },
             host_key: Some(var(vars::FLYNN_HOST_AUTH_KEY)).filter(|key| !key.is_empty()).map(Secret::new),
-            max_routes_per_app: limit(vars::MAX_ROUTES_PER_APP)?,
-            max_jobs_per_process_type: limit(vars::MAX_JOBS_PER_PROCESS_TYPE)?,
+            max_routes_per_app: limit(vars::MAX_ROUTES_PER_APP, DEFAULT_MAX_OBJECTS)?,
+            max_jobs_per_process_type: limit(vars::MAX_JOBS_PER_PROCESS_TYPE, DEFAULT_MAX_OBJECTS)?,
             ..Self::new("")
         })
     }

@@ -5,7 +5,11 @@ use axum::response::{IntoResponse, Response};
 use flynn_http::Failure;
 use flynn_types::error::{ApiError, ErrorCode};
 
+use crate::audit;
+
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+const NO_ACCESS: &str = "the caller has no access to the object";
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +17,9 @@ pub(crate) enum Error {
     /// 404 without a body: existing clients take that, and nothing else, for an object that does not exist.
     #[error("not found")]
     NotFound,
+    /// The object exists, but the caller may not know that. Only the audit log tells this from `NotFound`.
+    #[error("not found")]
+    Concealed,
     #[error(transparent)]
     Api(#[from] ApiError),
     #[error("the database failed")]
@@ -36,10 +43,20 @@ pub(crate) fn forbidden(text: &str) -> Error {
 }
 
 impl Error {
+    /// Gives a 404 the name of the object, for one that the request's path does not name.
+    pub(crate) fn naming(self, kind: &str, name: &str) -> Self {
+        match self {
+            Self::Concealed => audit::refuse(NO_ACCESS),
+            Self::NotFound => {}
+            other => return other,
+        }
+        ApiError::object_not_found(format!("there is no {kind} {name}, or you have no access to it")).into()
+    }
+
     /// Returns the response body, or `None` for a 404 without one.
     pub(crate) fn into_api_error(self) -> Option<ApiError> {
         match self {
-            Self::NotFound => None,
+            Self::NotFound | Self::Concealed => None,
             Self::Api(error) => Some(error),
             Self::Database(sqlx::Error::RowNotFound) => None,
             Self::Database(error) => Some(from_database_error(&error)),
@@ -68,9 +85,8 @@ fn from_database_error(error: &sqlx::Error) -> ApiError {
     let message = database.message();
     match &*code {
         "23505" => ApiError::new(ErrorCode::ObjectExists, message),
-        "23502" | "23503" | "23514" | "22001" | "22003" | "22021" | "22P05" | "54000" | "P0001" => {
-            ApiError::validation("", message)
-        }
+        "23502" | "23503" | "23514" | "22001" | "22003" | "22007" | "22021" | "22023" | "22P02" | "22P05" | "54000"
+        | "P0001" => ApiError::validation("", message),
         // Needs an operator, but the request is valid and succeeds once there is space.
         "53100" => ApiError::unavailable(format!("the database's disk is full: {message}")),
         // Serialization failures, read-only after a failover, a lock or a statement that took too long.
@@ -90,8 +106,11 @@ fn from_database_error(error: &sqlx::Error) -> ApiError {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        if let Self::Database(err) = &self {
-            tracing::debug!(%err, "the database refused");
+        match &self {
+            Self::Database(err) => tracing::debug!(%err, "the database refused"),
+            Self::Concealed => audit::refuse(NO_ACCESS),
+            Self::Api(err) if matches!(err.status(), 401 | 403) => audit::refuse(&err.message),
+            Self::Api(_) | Self::NotFound => {}
         }
         match self.into_api_error() {
             Some(error) => Failure(error).into_response(),

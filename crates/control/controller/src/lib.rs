@@ -2,9 +2,10 @@
 //!
 //! [`Config::from_vars`] reads the settings, and [`serve`] runs the API. `api` has a file per resource with its
 //! handlers and rules, `store` a file per table with its queries, `database` the schema and [`migrate`], `events` the
-//! streams, and `auth` the credentials and permissions.
+//! streams, `auth` the credentials and permissions, and `login` the site at which people log in.
 //!
 //! **Invariant:** every change is committed together with the event that reports it.
+//! **Invariant:** no handler runs before the permission of its endpoint was checked.
 //! **Invariant:** ids of events become visible in their order.
 //! **Invariant:** processes keep no state of their own, so any of them can handle any request.
 
@@ -12,6 +13,7 @@
 
 mod api;
 mod app_data;
+mod audit;
 mod auth;
 mod config;
 mod cron;
@@ -21,7 +23,9 @@ mod events;
 mod history;
 mod hosts;
 mod input;
+mod login;
 mod names;
+mod quota;
 mod scheduler;
 mod serve;
 mod service_meta;
@@ -31,4 +35,5 @@ mod store;
 pub use auth::{Keys, TokenError, TokenKey};
 pub use config::{Config, ConfigError, Ports, vars};
 pub use database::{MigrateError, migrate};
+pub use login::SingleSignOn;
 pub use serve::{Discovery, ServeError, serve};

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::api::HealthCheck;
+use crate::audit;
 use crate::config::Config;
 use crate::database::Change;
 use crate::error::Result;
@@ -25,6 +26,7 @@ pub(crate) struct Inner {
     /// Finds hosts. Without it, requests that need a host fail.
     pub(crate) discoverd: Option<Discoverd>,
     pub(crate) health_check: HealthCheck,
+    pub(crate) refusals: audit::RefusalLimiter,
     /// Wakes the task that publishes the owners of services.
     pub(crate) services_changed: tokio::sync::Notify,
     /// Wakes the task that runs scheduled jobs.
@@ -58,6 +60,7 @@ impl ApiState {
             feed,
             discoverd,
             health_check,
+            refusals: Default::default(),
             services_changed: Default::default(),
             schedules_changed: Default::default(),
             shutdown,
@@ -79,7 +82,7 @@ impl ApiState {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let done = self.tasks.spawn(work).await;
+        let done = self.tasks.spawn(audit::inherit(work)).await;
         done.unwrap_or_else(|err| {
             Err(flynn_types::error::ApiError::internal(format!("the request's task failed: {err}")).into())
         })

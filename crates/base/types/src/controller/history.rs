@@ -44,5 +44,6 @@ pub struct HistoryEntry {
     /// Such as `Deploy 4be5a1c`, `Set COLOUR` or `Rollback to v9`.
     pub description: String,
     pub status: ReleaseStatus,
+    pub author: String,
     pub created_at: Option<GoTime>,
 }

@@ -14,6 +14,7 @@ use flynn_types::error::{ApiError, ErrorCode};
 
 use super::{managed_certificate, route};
 use crate::api::endpoints::Endpoints;
+use crate::auth::Permission;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::{Input, RawBody};
@@ -27,19 +28,29 @@ const PAGE_SIZE: usize = 500;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/acme/config", "The ACME configuration", read_config)
-        .put("/acme/config", "Set the ACME configuration", set_config)
+        .get("/acme/config", Permission::Cluster, "The ACME configuration", read_config)
+        .put("/acme/config", Permission::Cluster, "Set the ACME configuration", set_config)
         .request::<WithExternalAccount<AcmeConfig>>()
-        .put("/acme/lease", "Acquire or renew the lease for ordering certificates", acquire_lease)
+        .put("/acme/lease", Permission::Platform, "Acquire or renew the lease for ordering certificates", acquire_lease)
         .request::<AcmeLease>()
-        .delete("/acme/lease/{holder}", "Release the lease for ordering certificates", release_lease)
-        .get("/acme/account", "The ACME account, for the lease holder (?term=)", read_account)
-        .put("/acme/account", "Record the ACME account (?term=)", set_account)
+        .delete(
+            "/acme/lease/{holder}",
+            Permission::Platform,
+            "Release the lease for ordering certificates",
+            release_lease,
+        )
+        .get("/acme/account", Permission::Platform, "The ACME account, for the lease holder (?term=)", read_account)
+        .put("/acme/account", Permission::Platform, "Record the ACME account (?term=)", set_account)
         .request::<AcmeAccount>()
-        .get("/acme/records", "Domain records that changed after a revision (?after=)", records)
-        .put("/acme/records/{domain}", "Record a domain's certificate or challenge (?term=)", write)
+        .get("/acme/records", Permission::Platform, "Domain records that changed after a revision (?after=)", records)
+        .put(
+            "/acme/records/{domain}",
+            Permission::Platform,
+            "Record a domain's certificate or challenge (?term=)",
+            write,
+        )
         .request::<AcmeRecord>()
-        .delete("/acme/records/{domain}", "Delete a domain that no route uses (?term=)", delete)
+        .delete("/acme/records/{domain}", Permission::Platform, "Delete a domain that no route uses (?term=)", delete)
 }
 
 type Parameters = Query<BTreeMap<String, String>>;

@@ -1,17 +1,25 @@
 //! Middleware for every request: shutdown, `/ping`, authentication, authorization and timeouts.
 
+mod disclosure;
+mod revocation;
+
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode};
+use axum::RequestExt as _;
+use axum::extract::{MatchedPath, Path, Request, State};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use flynn_types::access::AUTHOR_HEADER;
 use flynn_types::error::ApiError;
 
-use super::{audit, status};
-use crate::auth;
-use crate::error::{Error, forbidden};
+use super::openapi::Operation;
+use super::request_log;
+use crate::auth::{self, Caller, PathParameters, Permission, Rights};
+use crate::error::{Error, Result, forbidden};
 use crate::state::ApiState;
+use crate::{audit, store};
 
 /// Headers that identify the caller to other components. Values from clients are never trusted.
 const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
@@ -19,43 +27,104 @@ const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
 /// For requests that depend on hosts, providers or image stores.
 const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 
-pub(super) async fn admit(State(api): State<ApiState>, mut request: Request, next: Next) -> Response {
+pub(super) async fn admit(
+    State((api, operations)): State<(ApiState, Arc<[Operation]>)>,
+    request: Request,
+    next: Next,
+) -> Response {
     if api.shutdown.is_cancelled() {
         return Error::from(ApiError::unavailable("controller: shutting down")).into_response();
     }
-    let path = request.uri().path().to_owned();
+    let path = request.uri().path();
     if path == "/ping" {
         return StatusCode::OK.into_response();
     }
-    // Load balancers have no key. Credentials are ignored here, so this path cannot be used to guess keys.
-    if path == status::PUBLIC_STATUS && matches!(*request.method(), Method::GET | Method::HEAD) {
+
+    let method = if request.method() == Method::HEAD { &Method::GET } else { request.method() };
+    let pattern = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    let operation = operations.iter().find(|operation| Some(operation.path) == pattern && operation.method == method);
+    // Clients try their key by asking for the CA certificate.
+    let tries_key = path == "/ca-cert" && auth::has_password(request.headers());
+    if operation.is_some_and(|operation| operation.permission == Permission::Public) && !tries_key {
         return next.run(request).await;
     }
-    for name in IDENTITY_HEADERS {
-        request.headers_mut().remove(name);
-    }
-    // The CA certificate is public, but a wrong key is still refused.
-    if path == "/ca-cert" && request.method() == Method::GET && !auth::has_password(request.headers()) {
-        return next.run(request).await;
-    }
-    let Some(identity) = auth::identify(&api.config, request.headers(), chrono::Utc::now()) else {
-        return StatusCode::UNAUTHORIZED.into_response();
-    };
-    if !identity.is_allowed(request.method(), &path) {
-        let text = "this credential is not allowed to perform this operation on the controller";
-        return forbidden(text).into_response();
-    }
-    request.extensions_mut().insert(identity.clone());
-    let timeout = timeout_for(&api, request.method(), &path);
-    let response = async {
-        if api.config.audit { audit::log_request(identity, request, next).await } else { next.run(request).await }
-    };
+
     // A database whose host is down never responds. The timeout also drops the request's connections.
-    let response = tokio::time::timeout(timeout, response).await;
-    response.unwrap_or_else(|_| {
+    let timeout = timeout_for(&api, request.method(), path);
+    let draft = audit::Draft::of(&request);
+    let handling = async { handle(&api, operation, request, next).await.into_response() };
+    tokio::time::timeout(timeout, draft.record(&api, handling)).await.unwrap_or_else(|_| {
         let text = format!("not done within {} seconds: the database does not answer", timeout.as_secs());
         Error::from(ApiError::unavailable(text)).into_response()
     })
+}
+
+async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Request, next: Next) -> Result<Response> {
+    for name in IDENTITY_HEADERS {
+        request.headers_mut().remove(name);
+    }
+    let Some(caller) = authenticate(api, request.headers()).await? else {
+        if request.headers().contains_key(header::AUTHORIZATION) {
+            audit::refuse("the key or token is wrong, has expired, or was revoked");
+        }
+        return Ok(StatusCode::UNAUTHORIZED.into_response());
+    };
+    let Some(operation) = operation else { return Ok(super::unknown(request).await) };
+    begin_entry(&caller, operation, request.headers());
+
+    let may_call = match &caller.rights {
+        Rights::Outside(access) => access.allows(request.method(), request.uri().path()),
+        Rights::Component(component) => component.may_call(&operation.method, operation.path),
+        Rights::Everything | Rights::Member { .. } => true,
+    };
+    if !may_call {
+        return Err(forbidden("this credential is not allowed to perform this operation on the controller"));
+    }
+    let Path(parameters) = request.extract_parts::<Path<PathParameters>>().await.map_err(|_| Error::NotFound)?;
+    let app = operation.permission.check(api, &caller, &parameters).await?;
+
+    let revocation = revocation::watch(api, &caller, request.headers(), operation.permission, app.as_ref());
+    request.extensions_mut().insert(revocation.clone());
+    request.extensions_mut().insert(caller.clone());
+    if let Some(app) = app {
+        request.extensions_mut().insert(app);
+    }
+    let response =
+        if api.config.audit { request_log::log_request(&caller, request, next).await } else { next.run(request).await };
+
+    let response = disclosure::review(api, &caller, operation, response).await?;
+    Ok(if caller.is_revocable() { revocation::guard_stream(&revocation, response) } else { response })
+}
+
+async fn authenticate(api: &ApiState, headers: &HeaderMap) -> Result<Option<Caller>> {
+    if let Some(caller) = auth::identify(&api.config, headers, chrono::Utc::now()) {
+        return Ok(Some(caller));
+    }
+    let Some(secret) = auth::issued_token(headers) else { return Ok(None) };
+    let found = store::token::bearer(&mut *api.sql().await?, &secret).await?;
+    let Some(bearer) = found.filter(|bearer| !bearer.has_expired) else { return Ok(None) };
+
+    if let Some(id) = bearer.caller.api_token.filter(|_| !bearer.was_just_used) {
+        let task_api = api.clone();
+        api.tasks.spawn(async move { store::token::mark_used(&mut *task_api.sql().await?, id).await });
+    }
+    Ok(Some(bearer.caller))
+}
+
+fn begin_entry(caller: &Caller, operation: &Operation, headers: &HeaderMap) {
+    let is_component = caller.component().is_some();
+    let author =
+        headers.get(AUTHOR_HEADER).filter(|_| is_component).map(|name| String::from_utf8_lossy(name.as_bytes()));
+
+    audit::with(|draft| {
+        draft.is_authenticated = true;
+        draft.is_platform = (is_component && author.is_none())
+            || (operation.permission == Permission::Platform && !caller.is_revocable());
+        draft.is_due = operation.method != Method::GET && !draft.is_platform;
+        draft.entry.actor = author.map_or_else(|| caller.name.clone(), Into::into);
+        draft.entry.token.clone_from(&caller.credential);
+        draft.entry.description = operation.title().to_owned();
+    });
 }
 
 /// Returns the time limit for the response, or for the start of a stream.

@@ -1,8 +1,11 @@
 //! Apps.
 
-use axum::extract::{Path, State};
-use axum::{Extension, Json};
+use axum::Json;
+use axum::extract::Query;
+use axum::extract::State;
 use flynn_database::tasks::{Start, Task};
+use flynn_types::access::Action;
+use flynn_types::access::{DEFAULT_TEAM, Role, WithAuthor};
 use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, Strategy, app_meta, check_app_name,
 };
@@ -12,10 +15,12 @@ use tracing::warn;
 
 use super::route;
 use super::route::domain::MAX_LABEL_LEN;
+use crate::audit;
+use crate::auth::{Authorized, Caller, Permission};
+use crate::store::HasUuid as _;
 
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
-use crate::auth::Identity;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, forbidden, invalid};
 use crate::input::{Input, RawBody, STRATEGIES, one_of};
@@ -27,42 +32,88 @@ const MAX_NAME_ATTEMPTS: u32 = 50;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/apps", "All apps, newest first", list)
-        .post("/apps", "Create an app", create)
+        .get("/apps", Permission::AnyCaller, "All apps, newest first", list)
+        .post("/apps", Permission::AnyCaller, "Create an app (?team=)", create)
         .request::<App>()
-        .get("/apps/{app}", "An app", read)
-        .post("/apps/{app}", "Change strategy, metadata or deploy timeout of an app", update)
+        .get("/apps/{app}", Permission::App(Action::Read), "An app", read)
+        .post(
+            "/apps/{app}",
+            Permission::App(Action::Deploy),
+            "Change strategy, metadata or deploy timeout of an app",
+            update,
+        )
         .request::<App>()
-        .delete("/apps/{app}", "Delete an app and its objects (asynchronous)", delete)
-        .post("/apps/{app}/meta", "Change an app", update)
+        .delete("/apps/{app}", Permission::App(Action::Delete), "Delete an app and its objects (asynchronous)", delete)
+        .post("/apps/{app}/meta", Permission::App(Action::Deploy), "Change an app", update)
         .request::<App>()
-        .put("/apps/{app}/name", "Rename an app, and add the route for its new name", rename)
+        .put(
+            "/apps/{app}/name",
+            Permission::App(Action::Manage),
+            "Rename an app, and add the route for its new name",
+            rename,
+        )
         .request::<App>()
-        .post("/apps/{app}/push", "An app, if the caller may push to it", read)
-        .post("/apps/{app}/gc", "Delete old releases of an app (asynchronous)", collect_garbage)
+        .post("/apps/{app}/push", Permission::App(Action::Deploy), "An app, if the caller may push to it", check_push)
+        .get("/apps/{app}/clone", Permission::App(Action::Reveal), "An app, if the caller may clone its code", read)
+        .post(
+            "/apps/{app}/gc",
+            Permission::App(Action::Deploy),
+            "Delete old releases of an app (asynchronous)",
+            collect_garbage,
+        )
 }
 
-async fn list(State(api): State<ApiState>) -> Result<Json<Vec<App>>> {
-    Ok(Json(store::app::list(&mut *api.sql().await?).await?))
+async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<App>>> {
+    let apps = caller.apps(&mut *api.sql().await?, Action::Read).await?;
+    Ok(Json(apps.into_iter().map(|owned| owned.app).collect()))
 }
 
-async fn read(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<App>> {
-    Ok(Json(store::app::get(&mut *api.sql().await?, &app).await?))
+async fn read(Authorized(app): Authorized) -> Result<Json<App>> {
+    Ok(Json(app))
 }
 
-async fn create(State(api): State<ApiState>, Input(mut app): Input<App>) -> Result<Json<App>> {
+/// A receiver asks this many times during one push. The audit log gets the release that results.
+async fn check_push(caller: Caller, Authorized(app): Authorized) -> Result<Json<WithAuthor<App>>> {
+    audit::with(|draft| draft.is_due = false);
+    Ok(Json(WithAuthor { object: app, author: caller.name }))
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct CreateOptions {
+    team: String,
+}
+
+async fn create(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Query(options): Query<CreateOptions>,
+    Input(mut app): Input<App>,
+) -> Result<Json<App>> {
     if !app.name.is_empty() {
         check_app_name(&app.name).map_err(|err: InvalidAppName| invalid("name", err.to_string()))?;
     }
     check_timeout(app.deploy_timeout)?;
     fill_defaults(&mut app);
+
     let mut change = api.change().await?;
+    let team = team_for_new_app(change.sql(), &caller, options.team).await?;
+    if !caller.is_admin() {
+        check_system_flags(&App::default(), &app)?;
+        check_name_is_not_reserved(&app.name)?;
+        app.meta.remove(app_meta::SERVICE_PREFIX);
+    }
     if app.name.is_empty() {
         app.name = generate_name(&api, &mut change).await?;
     }
+    route::dashboard::give_way(&api, &mut change, &caller, &app).await?;
     check_default_domain(&api, &mut change, &app).await?;
-    if store::app::is_service_prefix_taken(change.sql(), app.service_prefix()).await? {
-        // A renamed app still has the services of this name.
+
+    let rivals = store::access::of_service(change.sql(), &format!("{}-web", app.service_prefix())).await?;
+    let has_rival =
+        rivals.iter().any(|rival| !caller.may(Action::Deploy, rival) || ![&*team, ""].contains(&&*rival.team));
+    if has_rival || store::app::is_service_prefix_taken(change.sql(), app.service_prefix()).await? {
+        // A renamed app, or an app of another team, has the services of this name.
         app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), format!("{:.50}-{:.6}", app.name, app.id));
     }
     let created = store::app::insert(change.sql(), &app).await.map_err(|err| {
@@ -76,6 +127,8 @@ async fn create(State(api): State<ApiState>, Input(mut app): Input<App>) -> Resu
             err
         }
     })?;
+    store::access::update(change.sql(), created.uuid()?, &team, false).await?;
+    caller.require(change.sql(), Action::Read, &created.id).await?;
     change.emit(event(&created).op(Op::Create));
     change.commit().await?;
     if route::default_domain(&api, &created).is_some() {
@@ -85,6 +138,42 @@ async fn create(State(api): State<ApiState>, Input(mut app): Input<App>) -> Resu
         );
     }
     Ok(Json(created))
+}
+
+/// Without a name, takes the caller's only team, or the default team. Earlier clients never send one.
+async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut team: String) -> Result<String> {
+    if team.is_empty() {
+        let mut own = store::team::names(sql).await?;
+        let best_role = own.iter().filter_map(|name| caller.role_in_team(name)).max();
+        let best_role = best_role.ok_or_else(|| {
+            forbidden(
+                "creating an app needs the role developer in a team, which its admins can grant, and no limited token",
+            )
+        })?;
+        own.retain(|name| caller.role_in_team(name) >= Some(best_role.min(Role::Developer)));
+        team = match &own[..] {
+            [only] => only.clone(),
+            _ if own.iter().any(|name| name == DEFAULT_TEAM) => DEFAULT_TEAM.to_owned(),
+            _ => return Err(invalid("", format!("choose the app's team with --team: {}", own.join(", ")))),
+        };
+    }
+    caller.require_in_team(sql, Role::Developer, &team).await.map_err(|err| err.naming("team", &team))?;
+    Ok(team)
+}
+
+fn check_system_flags(old: &App, new: &App) -> Result<()> {
+    if [app_meta::SYSTEM, app_meta::CRITICAL].iter().any(|key| old.meta.get(*key) != new.meta.get(*key)) {
+        return Err(forbidden("changing the system app flags requires a cluster key"));
+    }
+    Ok(())
+}
+
+/// Clients and components find the platform's apps by name, also those that a cluster lacks.
+fn check_name_is_not_reserved(name: &str) -> Result<()> {
+    match flynn_catalogue::Catalogue::own().component(name) {
+        Some(_) => Err(invalid("name", format!("{name} belongs to the platform: choose another"))),
+        None => Ok(()),
+    }
 }
 
 /// Fails if the app's default domain would be invalid or belongs to another app.
@@ -148,23 +237,22 @@ const FIELDS: [&str; 9] =
 async fn update(
     State(api): State<ApiState>,
     guard: PlatformGuard,
-    Path(reference): Path<String>,
-    Extension(identity): Extension<Identity>,
+    Authorized(app): Authorized,
+    caller: Caller,
     body: RawBody,
 ) -> Result<Json<App>> {
     body.deny_unknown_fields(&FIELDS)?;
     let input: App = body.decode()?;
     let has = |field: &str| body.fields.get(field).is_some_and(|value| !value.is_null());
     let mut change = api.change().await?;
-    let mut app = store::app::lock(change.sql(), &reference).await?;
+    let mut app = store::app::lock(change.sql(), &app.id).await?;
     if has("strategy") {
         one_of("strategy", &input.strategy, &STRATEGIES)?;
-        app.strategy = input.strategy;
+        app.strategy.clone_from(&input.strategy);
     }
     if has("meta") {
-        let changes = |key: &str| app.meta.get(key) != input.meta.get(key);
-        if !identity.is_admin() && (changes(app_meta::SYSTEM) || changes(app_meta::CRITICAL)) {
-            return Err(forbidden("changing the system app flags requires a cluster key"));
+        if !caller.is_admin() {
+            check_system_flags(&app, &input)?;
         }
         guard.check_meta(change.sql(), &app, &input.meta).await?;
         if input.meta.get(app_meta::MIN_UPTIME).is_some_and(|seconds| seconds.parse::<u16>().is_err()) {
@@ -188,16 +276,16 @@ async fn update(
 /// Everything else refers to the app by its id, and its services keep their names.
 async fn rename(
     State(api): State<ApiState>,
-    Path(reference): Path<String>,
-    Extension(identity): Extension<Identity>,
+    Authorized(app): Authorized,
+    caller: Caller,
     Input(App { name, .. }): Input<App>,
 ) -> Result<Json<App>> {
-    if !identity.is_admin() {
-        return Err(forbidden("renaming an app requires a cluster key"));
+    if !caller.is_admin() {
+        check_name_is_not_reserved(&name)?;
     }
     check_app_name(&name).map_err(|err| invalid("name", err.to_string()))?;
     let mut change = api.change().await?;
-    let old = store::app::lock(change.sql(), &reference).await?;
+    let old = store::app::lock(change.sql(), &app.id).await?;
     if old.is_system() {
         return Err(invalid("", format!("the platform knows the system app {} by its name", old.name)));
     }
@@ -205,6 +293,7 @@ async fn rename(
         return Err(already_exists(format!("application \"{name}\" already exists")));
     }
 
+    audit::describe(format!("Rename the app to {name}"));
     let mut app = App { name, ..old.clone() };
     app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), old.service_prefix().to_owned());
     store::app::record_former_name(change.sql(), &old).await?;
@@ -223,17 +312,16 @@ async fn rename(
 }
 
 /// Enqueues the deletion for the worker.
-async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Path(reference): Path<String>) -> Result<()> {
+async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Authorized(app): Authorized) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &reference).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     guard.check_deletion(change.sql(), &app).await?;
     Task::AppDeletion(app).enqueue(change.sql(), Start::Now).await?;
     change.commit().await
 }
 
-async fn collect_garbage(State(api): State<ApiState>, Path(reference): Path<String>) -> Result<()> {
+async fn collect_garbage(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &reference).await?;
     Task::garbage_collection(&AppId::new(app.id)).enqueue(change.sql(), Start::Now).await?;
     change.commit().await
 }

@@ -1,41 +1,63 @@
 //! Artifacts.
 
+mod access;
 mod manifest;
 mod unused;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_types::access::Action;
 use flynn_types::controller::EventType;
 use flynn_types::image::Artifact;
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Caller, Permission};
 use crate::database::NewEvent;
 use crate::error::{Result, invalid};
 use crate::input::Input;
 use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid};
 
+pub(super) use access::{IMAGE_LAYERS, SLUG_LAYERS, check_usable, is_layer_id};
 pub(super) use unused::unused_files;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/artifacts", "All artifacts, newest first", list)
-        .post("/artifacts", "Create an artifact; its manifest is fetched and verified", create)
+        .get("/artifacts", Permission::Cluster, "All artifacts, newest first", list)
+        .post("/artifacts", Permission::AnyCaller, "Create an artifact; its manifest is fetched and verified", create)
         .request::<Artifact>()
-        .get("/artifacts/{id}", "An artifact", read)
-        .delete("/apps/{app}/build-images", "Delete an app's build artifacts", unused::delete_build_artifacts)
+        .get("/upload-permission", Permission::AnyCaller, "Succeeds if the caller may upload images", check_upload)
+        .get("/artifacts/{id}", Permission::AnyCaller, "An artifact", read)
+        .delete(
+            "/apps/{app}/build-images",
+            Permission::App(Action::Deploy),
+            "Delete an app's build artifacts",
+            unused::delete_build_artifacts,
+        )
 }
 
 async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Artifact>>> {
     Ok(Json(store::artifact::list(&mut *api.sql().await?).await?))
 }
 
-async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Artifact>> {
-    Ok(Json(store::artifact::get(&mut *api.sql().await?, ArtifactUuid::parse(&id)?).await?))
+async fn read(State(api): State<ApiState>, caller: Caller, Path(id): Path<String>) -> Result<Json<Artifact>> {
+    Ok(Json(access::read(&mut *api.sql().await?, &caller, ArtifactUuid::parse(&id)?).await?))
 }
 
-async fn create(State(api): State<ApiState>, Input(mut artifact): Input<Artifact>) -> Result<Json<Artifact>> {
+async fn check_upload(State(api): State<ApiState>, caller: Caller) -> Result<()> {
+    caller.require_on_some_app(&mut *api.sql().await?, Action::Deploy).await
+}
+
+async fn create(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Input(mut artifact): Input<Artifact>,
+) -> Result<Json<Artifact>> {
+    if !caller.is_admin() {
+        caller.require_on_some_app(&mut *api.sql().await?, Action::Deploy).await?;
+        access::confine(&mut artifact)?;
+    }
     if artifact.size < 0 {
         return Err(invalid("size", "must be greater than zero"));
     }
@@ -57,6 +79,9 @@ async fn create(State(api): State<ApiState>, Input(mut artifact): Input<Artifact
     };
     let mut change = api.change().await?;
     let created = store::artifact::insert(change.sql(), &artifact, id).await?;
+    if !caller.is_admin() {
+        store::artifact::record_upload(change.sql(), ArtifactUuid::parse(&created.id)?, &caller.name).await?;
+    }
     change.emit(NewEvent::new(EventType::Artifact, &created.id, &created));
     change.commit().await?;
     Ok(Json(created))

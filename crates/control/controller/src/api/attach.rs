@@ -12,16 +12,23 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tracing::debug;
 
+use crate::auth::Revocation;
 use crate::state::ApiState;
 
 /// A connection to a job on its host.
 pub(super) type Connection = (AttachSender, AttachReceiver);
 
 /// Returns a 101 response, and relays between client and job until either side disconnects.
-pub(super) fn upgrade_and_relay(api: &ApiState, job: &str, connection: Connection, upgrade: OnUpgrade) -> Response {
+pub(super) fn upgrade_and_relay(
+    api: &ApiState,
+    revocation: Revocation,
+    job: &str,
+    connection: Connection,
+    upgrade: OnUpgrade,
+) -> Response {
     let is_resumable = connection.1.is_resumable();
     let shutdown = api.shutdown.clone();
-    api.tasks.spawn(async move { shutdown.run_until_cancelled(relay(upgrade, connection)).await });
+    api.tasks.spawn(async move { shutdown.run_until_cancelled(revocation.guard(relay(upgrade, connection))).await });
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();

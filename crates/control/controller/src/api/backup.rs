@@ -24,6 +24,8 @@ use tracing::{info, warn};
 
 use super::job;
 use crate::api::endpoints::Endpoints;
+use crate::auth::Caller;
+use crate::auth::Permission;
 use crate::database::NewEvent;
 use crate::error::{Error, Result};
 use crate::state::ApiState;
@@ -34,15 +36,23 @@ const BUFFERED_CHUNKS: usize = 8;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/backup", "Make a backup; with Accept: application/json, the latest one's record", backup)
+        .get(
+            "/backup",
+            Permission::Cluster,
+            "Make a backup; with Accept: application/json, the latest one's record",
+            backup,
+        )
         .response::<ClusterBackup>()
 }
 
 /// Streams a new backup. A client that accepts JSON gets the record of the latest one instead.
-async fn backup(State(api): State<ApiState>, headers: HeaderMap) -> Result<Response> {
+async fn backup(State(api): State<ApiState>, caller: Caller, headers: HeaderMap) -> Result<Response> {
     let accepts_json = |value: &header::HeaderValue| value.to_str().is_ok_and(|text| text.contains("json"));
     if headers.get_all(header::ACCEPT).iter().any(accepts_json) {
         return Ok(Json(store::cluster::latest_backup(&mut *api.sql().await?).await?).into_response());
+    }
+    if caller.component().is_some() {
+        return Err(crate::error::forbidden("a component may only read the record of the last backup"));
     }
     let apps = apps(&api).await?;
     let record = record(&api, &ClusterBackup::default()).await?;

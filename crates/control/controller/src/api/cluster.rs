@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use flynn_database::tasks::{Start, Task};
 use flynn_http::ClientError;
+use flynn_types::access::Action;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
 use flynn_types::host::{HostStats, metadata};
 use schemars::JsonSchema;
@@ -15,6 +16,7 @@ use tracing::debug;
 
 use super::job::host_error;
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Permission};
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::hosts::{self, Host};
@@ -24,14 +26,19 @@ use crate::store::{self, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .put("/domain", "Change the cluster's domain (asynchronous)", migrate_domain)
+        .put("/domain", Permission::Cluster, "Change the cluster's domain (asynchronous)", migrate_domain)
         .request::<DomainMigration>()
-        .get("/hosts", "All hosts", list_hosts)
-        .get("/hosts/{host}/stats", "Statistics of a host", host_stats)
-        .get("/cluster/encryption-key-id", "The id of the key that all stored secrets have, or null", encryption_key_id)
-        .get("/cluster/stats", "Statistics of all reachable hosts", cluster_stats)
-        .get("/cluster/jobs-stats", "Statistics of all jobs", jobs_stats)
-        .get("/apps/{app}/jobs-stats", "Statistics of an app's jobs", jobs_stats_of_app)
+        .get("/hosts", Permission::Cluster, "All hosts", list_hosts)
+        .get("/hosts/{host}/stats", Permission::Cluster, "Statistics of a host", host_stats)
+        .get(
+            "/cluster/encryption-key-id",
+            Permission::Cluster,
+            "The id of the key that all stored secrets have, or null",
+            encryption_key_id,
+        )
+        .get("/cluster/stats", Permission::Cluster, "Statistics of all reachable hosts", cluster_stats)
+        .get("/cluster/jobs-stats", Permission::Cluster, "Statistics of all jobs", jobs_stats)
+        .get("/apps/{app}/jobs-stats", Permission::App(Action::Read), "Statistics of an app's jobs", jobs_stats_of_app)
 }
 
 async fn encryption_key_id(State(api): State<ApiState>) -> Result<Json<Option<String>>> {
@@ -67,7 +74,7 @@ async fn migrate_domain(
 }
 
 /// Whether `text` is a DNS name that can have subdomains and certificates.
-fn is_domain(text: &str) -> bool {
+pub(crate) fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         (1..=63).contains(&label.len()) && label.chars().all(fits) && !label.starts_with('-') && !label.ends_with('-')
@@ -129,9 +136,8 @@ async fn jobs_stats(State(api): State<ApiState>) -> Result<Json<Vec<Map<String, 
 
 async fn jobs_stats_of_app(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
 ) -> Result<Json<Vec<Map<String, Value>>>> {
-    let app = store::app::get(&mut *api.sql().await?, &app).await?;
     let mut job_stats = collect_jobs_stats(&api).await?;
     job_stats.retain(|job| job.get("app_id").is_some_and(|id| *id == app.id));
     Ok(Json(job_stats))

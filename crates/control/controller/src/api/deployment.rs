@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use flynn_database::tasks::{DeploymentTask, Start, Task};
+use flynn_types::access::{Action, WithAuthor};
 use flynn_types::controller::{
     App, Deployment, DeploymentEvent, DeploymentStatus, EventType, Release, Strategy, app_meta,
 };
@@ -12,10 +13,12 @@ use super::release::{make_current, of_app};
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::attachments;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
 use crate::history;
 use crate::input::{Input, ReleaseRef};
+use crate::quota::{self, Demand};
 use crate::state::ApiState;
 use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
@@ -24,16 +27,20 @@ const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progres
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .post("/apps/{app}/deploy", "Deploy a release (asynchronous)", create)
+        .post("/apps/{app}/deploy", Permission::App(Action::Deploy), "Deploy a release (asynchronous)", create)
         .request::<ReleaseRef>()
-        .get("/apps/{app}/deployments", "Deployments of an app, newest first", list)
-        .get("/deployments/{id}", "A deployment", read)
-        .delete("/deployments/{id}", "Cancel a deployment and roll it back", cancel)
+        .get("/apps/{app}/deployments", Permission::App(Action::Read), "Deployments of an app, newest first", list)
+        .get("/deployments/{id}", Permission::Deployment(Action::Read), "A deployment", read)
+        .delete(
+            "/deployments/{id}",
+            Permission::Deployment(Action::Deploy),
+            "Cancel a deployment and roll it back",
+            cancel,
+        )
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Deployment>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<WithAuthor<Deployment>>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::deployment::of_app(&mut sql, app.uuid()?).await?))
 }
 
@@ -43,18 +50,23 @@ async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Jso
 
 async fn create(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
     Input(ReleaseRef { id, .. }): Input<ReleaseRef>,
 ) -> Result<Json<Deployment>> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     guard.check_release(change.sql(), &app, &release).await?;
     attachments::settle(change.sql(), &app).await?;
     history::catch_up(change.sql(), &app).await?;
 
     let (old, deployment) = snapshot(&mut change, &app, &release).await?;
+    if let Some(old) = old.as_ref().filter(|_| caller.is_bound_by_teams()) {
+        let [before, after] = [old, &release].map(|release| Demand::of_formation(release, &deployment.processes));
+        quota::check(change.sql(), &app, after.beyond(before)).await?;
+    }
     let nothing_runs = deployment.processes.values().sum::<i64>() == 0;
     let status = if nothing_runs { DeploymentStatus::Complete } else { DeploymentStatus::Pending };
     let deployment = Deployment { status: Some(status), ..deployment };

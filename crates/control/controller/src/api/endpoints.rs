@@ -1,14 +1,16 @@
-//! Registers each endpoint once, for both the router and the API description.
+//! Registers each endpoint once, for the router, the admission and the API description.
 
 use axum::handler::Handler;
 use axum::http::{Method, header};
-use axum::response::Response;
-use axum::routing::{MethodFilter, get, on};
-use axum::{Json, Router};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, on};
+use axum::{Json, Router, middleware};
 use bytes::Bytes;
 use schemars::{JsonSchema, SchemaGenerator};
 
 use super::openapi::{self, Operation, RequestSchema, SchemaFn};
+use super::{admission, unknown};
+use crate::auth::Permission;
 use crate::error::Result;
 use crate::input::RequestBody;
 use crate::state::ApiState;
@@ -21,13 +23,19 @@ pub(super) struct Endpoints {
 
 macro_rules! methods {
     ($($name:ident: $method:ident,)*) => {
-        $(pub(super) fn $name<H, T, Args>(mut self, path: &'static str, summary: &'static str, handler: H) -> Self
+        $(pub(super) fn $name<H, T, Args>(
+            mut self,
+            path: &'static str,
+            permission: Permission,
+            summary: &'static str,
+            handler: H,
+        ) -> Self
         where
             H: Handler<T, ApiState> + TypedHandler<Args>,
             T: 'static,
         {
             let response = H::RESPONSE_SCHEMA;
-            self.operations.push(Operation { method: Method::$method, path, summary, request: None, response });
+            self.operations.push(Operation { method: Method::$method, path, permission, summary, request: None, response });
             self.router = self.router.route(path, on(MethodFilter::$method, handler));
             self
         })*
@@ -68,11 +76,16 @@ impl Endpoints {
         self
     }
 
-    /// Returns a router that serves the endpoints, and their description at `/openapi.json`.
-    pub(super) fn into_router(self) -> Router<ApiState> {
+    /// Returns a router that admits requests to the endpoints, and to their description at `/openapi.json`.
+    pub(super) fn into_router(self, api: ApiState) -> Router<ApiState> {
         let document = Bytes::from(openapi::document(&self.operations).to_string());
         let response = ([(header::CONTENT_TYPE, "application/json")], document);
-        self.router.route("/openapi.json", get(move || std::future::ready(response.clone())))
+        let describe = move |_: Method| std::future::ready(response.into_response());
+        let Self { router, operations } =
+            self.get("/openapi.json", Permission::AnyCaller, "This description", describe);
+
+        let router = router.fallback(unknown).method_not_allowed_fallback(unknown);
+        router.layer(middleware::from_fn_with_state((api, operations.into()), admission::admit))
     }
 }
 
@@ -111,3 +124,4 @@ typed_handler!(A, B);
 typed_handler!(A, B, C);
 typed_handler!(A, B, C, D);
 typed_handler!(A, B, C, D, E);
+typed_handler!(A, B, C, D, E, G);

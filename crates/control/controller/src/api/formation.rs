@@ -11,12 +11,15 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
+use flynn_types::access::Action;
 use flynn_types::controller::{
     App, ExpandedFormation, Formation, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState,
 };
 
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
+use crate::audit;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
@@ -26,16 +29,37 @@ use scale::FormationUpdate;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/formations", "Active formations (?active=true), or a stream of all (?since=)", active_or_stream)
+        .get(
+            "/formations",
+            Permission::Cluster,
+            "Active formations (?active=true), or a stream of all (?since=)",
+            active_or_stream,
+        )
         .response::<Vec<ExpandedFormation>>()
-        .get("/apps/{app}/formations", "Formations of an app", list)
-        .get("/apps/{app}/formations/{release}", "A formation; ?expand=true adds app, release and artifacts", read)
+        .get("/apps/{app}/formations", Permission::App(Action::Read), "Formations of an app", list)
+        .get(
+            "/apps/{app}/formations/{release}",
+            Permission::App(Action::Read),
+            "A formation; ?expand=true adds app, release and artifacts",
+            read,
+        )
         .response::<Formation>()
-        .put("/apps/{app}/formations/{release}", "Set how many jobs of a release run", set)
+        .put(
+            "/apps/{app}/formations/{release}",
+            Permission::App(Action::Operate),
+            "Set how many jobs of a release run",
+            set,
+        )
         .request::<Formation>()
-        .delete("/apps/{app}/formations/{release}", "Stop all jobs of a release", delete)
+        .delete(
+            "/apps/{app}/formations/{release}",
+            Permission::App(Action::Operate),
+            "Stop all jobs of a release",
+            delete,
+        )
         .put(
             "/apps/{app}/scale/{release}",
+            Permission::App(Action::Operate),
             "Create or finish a scale request, or report why it is pending",
             put_request,
         )
@@ -60,19 +84,18 @@ async fn active_or_stream(
     Ok(Json(store::formation::expand(&mut sql, active).await?).into_response())
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Formation>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Formation>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::formation::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn read(
     State(api): State<ApiState>,
-    Path((app, release)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, release)): Path<(String, String)>,
     Query(parameters): Query<Parameters>,
 ) -> Result<Response> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let found = store::formation::find(&mut sql, app.uuid()?, ReleaseUuid::parse(&release)?).await?;
     let found = found.filter(|stored| !stored.deleted).ok_or(Error::NotFound)?;
     if parameters.get("expand").is_some_and(|expand| expand == "true") {
@@ -83,20 +106,35 @@ async fn read(
 }
 
 /// Locks the app and loads the release. Fails with 404 if either does not exist.
-async fn lock_app_with_release(change: &mut Change, app: &str, release: &str) -> Result<(App, Release)> {
-    let app = store::app::lock(change.sql(), app).await?;
+async fn lock_app_with_release(
+    change: &mut Change,
+    caller: &Caller,
+    app: &App,
+    release: &str,
+) -> Result<(App, Release)> {
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let release = store::release::get(change.sql(), ReleaseUuid::parse(release)?).await?;
+
+    // Scaling another release than the current one deploys its code, and makes its variables those of this app.
+    if caller.is_bound_by_teams() && release.id != app.release_id {
+        if !store::release::belongs_to(change.sql(), release.uuid()?, app.uuid()?).await? {
+            return Err(Error::Concealed);
+        }
+        caller.require(change.sql(), Action::Deploy, &app.id).await?;
+    }
     Ok((app, release))
 }
 
 async fn set(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
-    Path((app, release)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, release)): Path<(String, String)>,
     Input(formation): Input<Formation>,
 ) -> Result<Json<Formation>> {
     let mut change = api.change().await?;
-    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
+    let (app, release) = lock_app_with_release(&mut change, &caller, &app, &release).await?;
     if release.artifact_ids.is_empty() {
         return Err(invalid("", "release is not deployable"));
     }
@@ -109,6 +147,7 @@ async fn set(
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
     scale::check(&api.config, &update, &release, "processes")?;
     guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
+    scale::check_quota(&mut change, &caller, &app, &release, &update).await?;
     scale::apply(&mut change, &app, &release, update).await?;
     let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
@@ -117,11 +156,13 @@ async fn set(
 
 async fn delete(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
-    Path((app, release)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, release)): Path<(String, String)>,
 ) -> Result<()> {
     let mut change = api.change().await?;
-    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
+    let (app, release) = lock_app_with_release(&mut change, &caller, &app, &release).await?;
     let stopped = Formation {
         processes: release.processes.keys().map(|kind| (kind.clone(), 0)).collect(),
         ..Formation::default()
@@ -135,12 +176,14 @@ async fn delete(
 
 async fn put_request(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
-    Path((app, release)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, release)): Path<(String, String)>,
     Input(ScaleRequestEvent { request, error }): Input<ScaleRequestEvent>,
 ) -> Result<Json<ScaleRequest>> {
     let mut change = api.change().await?;
-    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
+    let (app, release) = lock_app_with_release(&mut change, &caller, &app, &release).await?;
     let request = if request.state == ScaleRequestState::Pending && !error.is_empty() {
         scale::explain(&mut change, &app, &release, &request.id, error).await?
     } else if request.state == ScaleRequestState::Pending {
@@ -148,8 +191,11 @@ async fn put_request(
         if update.processes.is_none() && update.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));
         }
+        let counts = update.processes.iter().flatten().map(|(kind, count)| format!(" {kind}={count}"));
+        audit::describe(format!("Scale{}", counts.collect::<String>()));
         scale::check(&api.config, &update, &release, "new_processes")?;
         guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
+        scale::check_quota(&mut change, &caller, &app, &release, &update).await?;
         scale::apply(&mut change, &app, &release, update).await?
     } else {
         scale::finish(&mut change, &app, &release, &request).await?

@@ -2,10 +2,12 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_types::access::Action;
 use flynn_types::controller::HistoryEntry;
 
 use super::release::of_app;
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Permission};
 use crate::error::Result;
 use crate::history;
 use crate::input::{History, Input};
@@ -14,28 +16,34 @@ use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/apps/{app}/history", "Numbered releases and rollbacks of an app, newest first", list)
-        .put("/apps/{app}/history", "Replace the history by that of a backup", restore)
+        .get(
+            "/apps/{app}/history",
+            Permission::App(Action::Read),
+            "Numbered releases and rollbacks of an app, newest first",
+            list,
+        )
+        .put("/apps/{app}/history", Permission::App(Action::Manage), "Replace the history by that of a backup", restore)
         .request::<History>()
         .put(
             "/apps/{app}/releases/{id}/failure",
+            Permission::App(Action::Deploy),
             "Record that a release has failed outside of a deployment",
             mark_failed,
         )
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<HistoryEntry>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<HistoryEntry>>> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     history::catch_up(change.sql(), &app).await?;
     let entries = store::history::list(change.sql(), app.uuid()?, None).await?;
     change.commit().await?;
     Ok(Json(entries))
 }
 
-async fn restore(State(api): State<ApiState>, Path(app): Path<String>, Input(saved): Input<History>) -> Result<()> {
+async fn restore(State(api): State<ApiState>, Authorized(app): Authorized, Input(saved): Input<History>) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     store::history::clear(change.sql(), app.uuid()?).await?;
     for entry in &saved.entries {
         of_app(&mut change, &app, &entry.release_id).await?;
@@ -44,9 +52,13 @@ async fn restore(State(api): State<ApiState>, Path(app): Path<String>, Input(sav
     change.commit().await
 }
 
-async fn mark_failed(State(api): State<ApiState>, Path((app, id)): Path<(String, String)>) -> Result<()> {
+async fn mark_failed(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
+) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, &id).await?;
     history::catch_up(change.sql(), &app).await?;
     store::history::mark_failed(change.sql(), app.uuid()?, release.uuid()?).await?;

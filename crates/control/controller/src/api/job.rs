@@ -5,6 +5,7 @@ mod log_lines;
 mod reattach;
 mod run;
 mod running;
+mod transfer;
 
 pub(crate) use run::JobPlan;
 pub(super) use run::run_for_output;
@@ -12,12 +13,14 @@ pub(super) use run::run_for_output;
 use axum::Json;
 use axum::extract::{Path, State};
 use flynn_http::ClientError;
+use flynn_types::access::Action;
 use flynn_types::controller::{App, EventType, Job, JobState, NewJob};
 use flynn_types::error::ApiError;
 use flynn_types::host::metadata;
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::NewEvent;
 use crate::error::{Error, Result, invalid};
 use crate::hosts::Host;
@@ -31,37 +34,44 @@ const MAX_REASON_LEN: usize = 200;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/active-jobs", "Active jobs, newest update first", active)
-        .get("/apps/{app}/jobs", "Jobs of an app, newest first", list)
-        .post("/apps/{app}/jobs", "Run a one-off job; with Upgrade: flynn-attach/0 or /1 attached to it", run::run)
+        .get("/active-jobs", Permission::AnyCaller, "Active jobs, newest update first", active)
+        .get("/apps/{app}/jobs", Permission::App(Action::Read), "Jobs of an app, newest first", list)
+        .post(
+            "/apps/{app}/jobs",
+            Permission::AppOrTool(Action::Run, &[transfer::BLOBSTORE]),
+            "Run a one-off job; with Upgrade: flynn-attach/0 or /1 attached to it",
+            run::run,
+        )
         .response::<Job>()
         .request::<NewJob>()
-        .get("/apps/{app}/jobs/{job}", "A job", read)
-        .put("/apps/{app}/jobs/{job}", "Record the state of a job", record)
+        .get("/apps/{app}/jobs/{job}", Permission::App(Action::Read), "A job", read)
+        .put("/apps/{app}/jobs/{job}", Permission::Platform, "Record the state of a job", record)
         .request::<Job>()
-        .delete("/apps/{app}/jobs/{job}", "Stop a job", kill)
+        .delete("/apps/{app}/jobs/{job}", Permission::App(Action::Operate), "Stop a job", kill)
         .post(
             "/apps/{app}/jobs/{job}/attach",
+            Permission::App(Action::Run),
             "Reattach to a job that was run with Upgrade: flynn-attach/1",
             reattach::reattach,
         )
         .merge(running::endpoints())
 }
 
-async fn active(State(api): State<ApiState>) -> Result<Json<Vec<Job>>> {
-    Ok(Json(store::job::active(&mut *api.sql().await?).await?))
+async fn active(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Job>>> {
+    let sql = &mut *api.sql().await?;
+    let jobs = store::job::active(sql).await?;
+    Ok(Json(caller.filter(sql, jobs, |job| vec![&job.app_id]).await?))
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Job>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Job>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::job::of_app(&mut sql, app.uuid()?).await?))
 }
 
 /// Finds a job of this app by its UUID or by its `<host>-<uuid>` id, or by a name such as `web.1`.
-async fn find(api: &ApiState, app: &str, job: &str) -> Result<Job> {
+async fn find(api: &ApiState, app: &App, job: &str) -> Result<Job> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, app).await?;
+
     if let Some((kind, number)) = job.rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok()) {
         return store::job::named(&mut sql, app.uuid()?, kind, number).await?.ok_or(Error::NotFound);
     }
@@ -71,7 +81,11 @@ async fn find(api: &ApiState, app: &str, job: &str) -> Result<Job> {
     found.filter(|job| job.app_id == app.id).ok_or(Error::NotFound)
 }
 
-async fn read(State(api): State<ApiState>, Path((app, job)): Path<(String, String)>) -> Result<Json<Job>> {
+async fn read(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, job)): Path<(String, String)>,
+) -> Result<Json<Job>> {
     Ok(Json(find(&api, &app, &job).await?))
 }
 
@@ -118,7 +132,11 @@ async fn record(State(api): State<ApiState>, Input(job): Input<Job>) -> Result<J
 }
 
 /// Stops a job on its host and waits until it exits.
-async fn kill(State(api): State<ApiState>, Path((app, id)): Path<(String, String)>) -> Result<()> {
+async fn kill(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
+) -> Result<()> {
     let (host, id) = match find(&api, &app, &id).await {
         Ok(job) if job.host_id.is_empty() => {
             return Err(invalid("", "cannot kill a job which has not been placed on a host"));
@@ -126,7 +144,6 @@ async fn kill(State(api): State<ApiState>, Path((app, id)): Path<(String, String
         Ok(job) => (hosts::find(&api, &job.host_id).await?, job.id),
         // The job may not be recorded yet: it has just started, or the scheduler is down.
         Err(Error::NotFound) if api.discoverd.is_some() => {
-            let app = store::app::get(&mut *api.sql().await?, &app).await?;
             (host_of(&api, &app, &id).await?.ok_or(Error::NotFound)?, id)
         }
         Err(err) => return Err(err),

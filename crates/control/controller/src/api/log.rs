@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_http::{Client, ClientError, Download};
+use flynn_types::access::Action;
 use flynn_types::error::ApiError;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
@@ -16,9 +17,9 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Permission};
 use crate::error::{Error, Result, invalid};
 use crate::state::ApiState;
-use crate::store;
 
 /// Query parameters that are forwarded to the log aggregator.
 const PARAMETERS: [&str; 5] = ["follow", "job_id", "lines", "process_type", STREAMS];
@@ -31,7 +32,7 @@ const MAX_LINE: usize = 1 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn endpoints() -> Endpoints {
-    Endpoints::new().get("/apps/{app}/log", "Log of an app as lines or as a stream", log)
+    Endpoints::new().get("/apps/{app}/log", Permission::App(Action::Read), "Log of an app as lines or as a stream", log)
 }
 
 /// An item of the event stream.
@@ -44,11 +45,10 @@ struct Chunk {
 
 async fn log(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
     Query(parameters): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let app = store::app::get(&mut *api.sql().await?, &app).await?;
     if parameters.get("lines").is_some_and(|lines| !lines.is_empty() && lines.parse::<u64>().is_err()) {
         return Err(invalid("lines", "must be a number of lines"));
     }

@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::route;
 use super::watch::{self, Watchable};
 use crate::api::endpoints::Endpoints;
+use crate::auth::Permission;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::events::{Filter, StoredEvent};
@@ -28,10 +29,15 @@ const DISABLED: &str =
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/managed-certificates", "Automatic certificates as a list or a stream (?since=)", list_or_stream)
+        .get(
+            "/managed-certificates",
+            Permission::Cluster,
+            "Automatic certificates as a list or a stream (?since=)",
+            list_or_stream,
+        )
         .response::<Vec<ManagedCertificate>>()
-        .get("/managed-certificates/{id}", "An automatic certificate", read)
-        .put("/managed-certificates/{id}", "Record the state of an automatic certificate", update)
+        .get("/managed-certificates/{id}", Permission::Cluster, "An automatic certificate", read)
+        .put("/managed-certificates/{id}", Permission::Cluster, "Record the state of an automatic certificate", update)
         .request::<ManagedCertificate>()
 }
 

@@ -5,7 +5,6 @@ mod admission;
 mod app;
 mod artifact;
 mod attach;
-mod audit;
 mod backup;
 mod cluster;
 mod cors;
@@ -19,8 +18,10 @@ mod log;
 mod managed_certificate;
 mod network;
 mod openapi;
+mod people;
 mod platform_guard;
 mod release;
+mod request_log;
 mod resource;
 mod route;
 mod schedule;
@@ -36,18 +37,17 @@ use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 
 use crate::state::ApiState;
+pub(crate) use cluster::is_domain;
 use endpoints::Endpoints;
 pub(crate) use job::{JobPlan, host_error};
+pub(crate) use people::normalize_email;
+pub(crate) use route::dashboard;
 pub(crate) use status::HealthCheck;
 pub(crate) use volume::adopt_volumes;
 
 /// Returns all endpoints, wrapped in the authentication and CORS middleware.
 pub(crate) fn router(api: ApiState) -> Router {
-    let routes = endpoints().into_router().fallback(unknown).method_not_allowed_fallback(unknown);
-    routes
-        .layer(middleware::from_fn_with_state(api.clone(), admission::admit))
-        .layer(middleware::from_fn_with_state(api.clone(), cors::cors))
-        .with_state(api)
+    endpoints().into_router(api.clone()).layer(middleware::from_fn_with_state(api.clone(), cors::cors)).with_state(api)
 }
 
 fn endpoints() -> Endpoints {
@@ -66,6 +66,7 @@ fn endpoints() -> Endpoints {
         .merge(log::endpoints())
         .merge(managed_certificate::endpoints())
         .merge(network::endpoints())
+        .merge(people::endpoints())
         .merge(release::endpoints())
         .merge(resource::endpoints())
         .merge(route::endpoints())

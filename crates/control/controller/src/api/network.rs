@@ -1,12 +1,15 @@
 //! The network policy. It is stored in discoverd, where hosts read it even while the database is down.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Method;
 use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
+use flynn_types::access::Action;
 use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::ApiError;
 use flynn_types::host::metadata;
@@ -14,25 +17,55 @@ use flynn_types::network::{Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_P
 use ipnet::Ipv4Net;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Caller, Permission};
+use crate::error::forbidden;
 use crate::error::{Error, Result, invalid};
 use crate::state::ApiState;
 use crate::{hosts, store};
 
+/// The jobs of a host that does not respond count as unknown addresses.
+const JOBS_TIMEOUT: Duration = Duration::from_secs(2);
 /// DNS and discovery, which jobs reach on their own host.
 const OWN_HOST_PORTS: [u16; 2] = [53, 1111];
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/network", "What the jobs of apps may connect to", read)
-        .get("/network/connections", "Recent connections of jobs that isolation does not allow", connections)
-        .put("/network/isolation", "Let apps reach only what the policy names", isolation)
-        .delete("/network/isolation", "Let apps reach everything", isolation)
-        .put("/network/links/{app}/{target}", "Let an app reach another", link)
-        .delete("/network/links/{app}/{target}", "Remove a link", link)
-        .put("/network/public-services/{service}", "Let all apps reach a service", public_service)
-        .delete("/network/public-services/{service}", "Make a service private again", public_service)
-        .put("/network/allowed-networks/{network}", "Let all apps reach a private network", allowed_network)
-        .delete("/network/allowed-networks/{network}", "Close a private network again", allowed_network)
+        .get(
+            "/apps/{app}/fetch-permission/{address}",
+            Permission::App(Action::Deploy),
+            "Succeeds if the platform may download from this address for a build",
+            check_fetch,
+        )
+        .get("/network", Permission::AnyCaller, "What the jobs of apps may connect to", read)
+        .get(
+            "/network/connections",
+            Permission::Cluster,
+            "Recent connections of jobs that isolation does not allow",
+            connections,
+        )
+        .put("/network/isolation", Permission::Cluster, "Let apps reach only what the policy names", isolation)
+        .delete("/network/isolation", Permission::Cluster, "Let apps reach everything", isolation)
+        .put("/network/links/{app}/{target}", Permission::App(Action::Deploy), "Let an app reach another", link)
+        .delete("/network/links/{app}/{target}", Permission::App(Action::Deploy), "Remove a link", link)
+        .put("/network/public-services/{service}", Permission::Cluster, "Let all apps reach a service", public_service)
+        .delete(
+            "/network/public-services/{service}",
+            Permission::Cluster,
+            "Make a service private again",
+            public_service,
+        )
+        .put(
+            "/network/allowed-networks/{network}",
+            Permission::Cluster,
+            "Let all apps reach a private network",
+            allowed_network,
+        )
+        .delete(
+            "/network/allowed-networks/{network}",
+            Permission::Cluster,
+            "Close a private network again",
+            allowed_network,
+        )
 }
 
 fn discoverd(api: &ApiState) -> Result<&Discoverd> {
@@ -43,9 +76,18 @@ fn unavailable(err: DiscoverdError) -> Error {
     ApiError::unavailable(format!("cannot ask discoverd for the network policy: {err}")).into()
 }
 
-async fn read(State(api): State<ApiState>) -> Result<Json<NetworkPolicy>> {
-    let stored = discoverd(&api)?.document(SERVICE).read().await.map_err(unavailable)?;
-    Ok(Json(stored.map(|revision| revision.value).unwrap_or_default()))
+async fn policy(api: &ApiState) -> Result<NetworkPolicy> {
+    let stored = discoverd(api)?.document(SERVICE).read().await.map_err(unavailable)?;
+    Ok(stored.map(|revision| revision.value).unwrap_or_default())
+}
+
+async fn read(State(api): State<ApiState>, caller: Caller) -> Result<Json<NetworkPolicy>> {
+    let mut policy = policy(&api).await?;
+    if !caller.is_admin() {
+        let links = caller.filter(&mut *api.sql().await?, Vec::from_iter(policy.links), |(app, _)| vec![app]).await?;
+        policy.links = links.into_iter().collect();
+    }
+    Ok(Json(policy))
 }
 
 async fn change(api: &ApiState, edit: impl Fn(&mut NetworkPolicy)) -> Result<()> {
@@ -67,12 +109,19 @@ async fn isolation(State(api): State<ApiState>, method: Method) -> Result<()> {
     change(&api, |policy| policy.isolated = method == Method::PUT).await
 }
 
-async fn link(State(api): State<ApiState>, method: Method, Path((app, target)): Path<(String, String)>) -> Result<()> {
+async fn link(
+    State(api): State<ApiState>,
+    caller: Caller,
+    method: Method,
+    Authorized(app): Authorized,
+    Path((_, target)): Path<(String, String)>,
+) -> Result<()> {
     let mut sql = api.sql().await?;
-    let (app, target) = (store::app::get(&mut sql, &app).await?, store::app::get(&mut sql, &target).await?);
+    let target = store::access::find(&mut sql, &target).await?;
+    caller.require_on(&mut sql, if method == Method::PUT { Action::Deploy } else { Action::Read }, &target).await?;
     drop(sql);
     change(&api, |policy| {
-        toggle(policy.links.entry(app.id.clone()).or_default(), &method, &target.id);
+        toggle(policy.links.entry(app.id.clone()).or_default(), &method, &target.app.id);
         policy.links.retain(|_, targets| !targets.is_empty());
     })
     .await
@@ -92,12 +141,8 @@ async fn allowed_network(State(api): State<ApiState>, method: Method, Path(text)
 }
 
 async fn connections(State(api): State<ApiState>) -> Result<Json<BTreeSet<Connection>>> {
-    let Json(policy) = read(State(api.clone())).await?;
-    let mut cluster = Addresses::default();
-    for service in policy.open_services() {
-        let instances = discoverd(&api)?.instances(service).await.unwrap_or_default();
-        cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
-    }
+    let policy = policy(&api).await?;
+    let mut cluster = Addresses::of_services(&api, &policy).await?;
     let mut connections = Vec::new();
     for host in hosts::all(&api).await? {
         let failed = |err| ApiError::unavailable(format!("host {} is down or not updated yet: {err}", host.id));
@@ -113,6 +158,51 @@ async fn connections(State(api): State<ApiState>) -> Result<Json<BTreeSet<Connec
     Ok(Json(connections.into_iter().map(with_app).filter(|it| !cluster.allows(&policy, it)).collect()))
 }
 
+async fn check_fetch(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, address)): Path<(String, String)>,
+) -> Result<()> {
+    let address: SocketAddr = address.parse().map_err(|_| invalid("address", "must be an IP address with a port"))?;
+    let is_confined = match api.config.confine_fetches {
+        Some(setting) => setting,
+        None => !store::cluster::predates_confined_fetches(&mut *api.sql().await?).await?,
+    };
+    if !is_confined || app.is_system() {
+        return Ok(());
+    }
+
+    // Jobs have no IPv6, and loopback would be that of the component which downloads.
+    let ip = match address.ip().to_canonical() {
+        IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_unspecified() => ip,
+        _ => return Err(forbidden(&format!("no job can reach {address}"))),
+    };
+    let policy = policy(&api).await?;
+    if !policy.isolated || is_reachable(&api, &policy, app.id, SocketAddrV4::new(ip, address.port())).await? {
+        return Ok(());
+    }
+    Err(forbidden(&format!(
+        "the network rules keep {} away from {address}; a cluster administrator can type: flynn cluster network allow {ip}",
+        app.name
+    )))
+}
+
+async fn is_reachable(api: &ApiState, policy: &NetworkPolicy, app: String, destination: SocketAddrV4) -> Result<bool> {
+    let mut cluster = Addresses::of_services(api, policy).await?;
+    let mut connection = Connection { app, destination, destination_app: None };
+    let hosts = hosts::all(api).await?;
+    cluster.hosts.extend(hosts.iter().filter_map(|host| Some(*host.addr.parse::<SocketAddrV4>().ok()?.ip())));
+
+    let lists = hosts.iter().map(|host| tokio::time::timeout(JOBS_TIMEOUT, host.client.jobs(true)));
+    let mut jobs = futures_util::future::join_all(lists).await.into_iter().flatten().flatten().flatten();
+    let target =
+        jobs.find(|(_, active)| !active.job.config.host_network && active.internal_ip == destination.ip().to_string());
+    connection.destination_app = target.map(|(_, active)| active.job.meta(metadata::APP).to_owned());
+
+    // A job reaches discovery only on its own host, and a build not at all.
+    Ok(cluster.allows(policy, &connection) && !OWN_HOST_PORTS.contains(&destination.port()))
+}
+
 #[derive(Default)]
 struct Addresses {
     hosts: BTreeSet<Ipv4Addr>,
@@ -123,6 +213,15 @@ struct Addresses {
 }
 
 impl Addresses {
+    async fn of_services(api: &ApiState, policy: &NetworkPolicy) -> Result<Self> {
+        let mut cluster = Self::default();
+        for service in policy.open_services() {
+            let instances = discoverd(api)?.instances(service).await.unwrap_or_default();
+            cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
+        }
+        Ok(cluster)
+    }
+
     /// Predicts the verdict of the hosts' firewalls.
     fn allows(&self, policy: &NetworkPolicy, connection: &Connection) -> bool {
         let (ip, port) = (connection.destination.ip(), connection.destination.port());

@@ -11,6 +11,7 @@ use schemars::r#gen::SchemaSettings;
 use schemars::schema::Schema;
 use serde_json::{Map, Value, json};
 
+use crate::auth::Permission;
 use crate::input::{Field, Kind};
 
 const SCHEMAS: &str = "#/components/schemas/";
@@ -22,6 +23,7 @@ pub(super) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
 pub(super) struct Operation {
     pub(super) method: Method,
     pub(super) path: &'static str,
+    pub(super) permission: Permission,
     pub(super) summary: &'static str,
     pub(super) request: Option<RequestSchema>,
     pub(super) response: Option<SchemaFn>,
@@ -62,6 +64,11 @@ pub(super) fn document(operations: &[Operation]) -> Value {
 }
 
 impl Operation {
+    /// Returns the summary without its remarks on parameters.
+    pub(super) fn title(&self) -> &'static str {
+        self.summary.split(['(', ';']).next().unwrap_or_default().trim_end()
+    }
+
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {
         let parameters: Vec<_> = self
             .path

@@ -1,16 +1,19 @@
 //! Releases.
 
+mod access;
 mod delete;
 mod privileges;
 mod rules;
 mod services;
 
+pub(super) use access::TOOL_APPS;
 pub(super) use privileges::Granted;
 
 use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use flynn_types::access::{Action, WithAuthor};
 use flynn_types::controller::{App, AppRelease, EventType, NewJob, Release};
 use flynn_types::error::{ApiError, ErrorCode};
 use sqlx::PgConnection;
@@ -19,6 +22,8 @@ use uuid::Uuid;
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::{AppData, attachments};
+use crate::audit;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::history;
@@ -28,41 +33,62 @@ use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, Re
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/releases", "All releases, newest first", list)
+        .get("/releases", Permission::AnyCaller, "All releases, newest first", list)
         .post(
             "/releases",
+            Permission::AnyCaller,
             "Create a release (?description=); ?restored=true keeps the privileges that it had elsewhere",
             create,
         )
         .request::<Release>()
-        .get("/releases/{id}", "A release", read)
-        .get("/apps/{app}/releases", "Releases of an app, newest first", list_of_app)
-        .delete("/apps/{app}/releases/{id}", "Delete a release and its unshared files", delete::delete)
-        .get("/apps/{app}/release", "The current release of an app", current)
-        .put("/apps/{app}/release", "Set the current release without a deployment", set_current)
+        .get("/releases/{id}", Permission::Release(Action::Read), "A release", read)
+        .get("/apps/{app}/releases", Permission::App(Action::Read), "Releases of an app, newest first", list_of_app)
+        .delete(
+            "/apps/{app}/releases/{id}",
+            Permission::App(Action::Deploy),
+            "Delete a release and its unshared files",
+            delete::delete,
+        )
+        .get(
+            "/apps/{app}/release",
+            Permission::AppOrTool(Action::Read, &TOOL_APPS),
+            "The current release of an app",
+            current,
+        )
+        .put(
+            "/apps/{app}/release",
+            Permission::App(Action::Deploy),
+            "Set the current release without a deployment",
+            set_current,
+        )
         .request::<ReleaseRef>()
 }
 
-async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Release>>> {
-    Ok(Json(store::release::list(&mut *api.sql().await?).await?))
+async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Release>>> {
+    let sql = &mut *api.sql().await?;
+    let releases = store::release::list(sql).await?;
+    Ok(Json(caller.filter(sql, releases, |release| vec![&release.app_id]).await?))
 }
 
 async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Release>> {
     Ok(Json(store::release::get(&mut *api.sql().await?, ReleaseUuid::parse(&id)?).await?))
 }
 
-async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Release>>> {
+async fn list_of_app(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+) -> Result<Json<Vec<WithAuthor<Release>>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::release::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn create(
     State(api): State<ApiState>,
+    caller: Caller,
     Query(parameters): Query<BTreeMap<String, String>>,
     Input(release): Input<Release>,
 ) -> Result<Json<Release>> {
-    let release = normalized(release)?;
+    let mut release = normalized(release)?;
     let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must hold UUIDs, not {text:?}")))
     };
@@ -75,16 +101,29 @@ async fn create(
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
+    caller.require(change.sql(), Action::Deploy, &app.id).await?;
     let current = current_of(change.sql(), &app).await?;
+    let data = AppData::of(change.sql(), &app).await?;
+    let present = data.add_to(current.clone().unwrap_or_default());
+    if !access::fill_hidden(&mut release, &present) {
+        audit::mark_harmless();
+    }
+    if !caller.is_admin() {
+        access::check_host_access(&release, &present)?;
+        super::artifact::check_usable(change.sql(), &caller, &app, &artifacts).await?;
+    }
+    audit::describe(access::describe(&present, &data.add_to(release.clone())));
+
     check(&release, current.as_ref())?;
     let new_services = services::added(&release, current.as_ref());
-    if parameters.get("restored").is_none_or(|restored| restored != "true") {
+    if caller.is_bound_by_teams() || parameters.get("restored").is_none_or(|restored| restored != "true") {
         let granted = Granted::to(&app, current.as_ref());
         release
             .processes
             .iter()
             .try_for_each(|(kind, process)| granted.check(&format!("processes.{kind}."), process))?;
         services::check(change.sql(), &app, &new_services).await?;
+        services::check_routes(change.sql(), &app, &new_services).await?;
     }
     let existing = store::artifact::lock_all(change.sql(), &artifacts).await?;
     if let Some(unknown) = artifacts.iter().find(|id| !existing.contains(id)) {
@@ -152,21 +191,24 @@ fn normalized(mut release: Release) -> Result<Release> {
     Ok(release)
 }
 
-async fn current(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Release>> {
+async fn current(State(api): State<ApiState>, caller: Caller, Authorized(app): Authorized) -> Result<Json<Release>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let release = store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?;
+    if app.is_system() && !caller.may(Action::Reveal, &store::access::get(&mut sql, app.uuid()?).await?) {
+        audit::mark_harmless();
+        return Ok(Json(access::as_tool(release, &caller)));
+    }
     Ok(Json(AppData::of(&mut sql, &app).await?.add_to(release)))
 }
 
 async fn set_current(
     State(api): State<ApiState>,
     guard: PlatformGuard,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
     Input(ReleaseRef { id, deployment }): Input<ReleaseRef>,
 ) -> Result<Json<Release>> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     guard.check_release(change.sql(), &app, &release).await?;
     if let Some(deployment) = deployment.filter(|id| !id.is_empty()) {

@@ -5,6 +5,8 @@ mod usage;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use flynn_types::access::Action;
+use flynn_types::access::HIDDEN;
 use flynn_types::controller::{App, EventType, Provider, Resource, ResourceAttachment, ResourceReq};
 use flynn_types::database::DatabaseLimits;
 use flynn_types::error::{ApiError, ErrorCode};
@@ -13,45 +15,93 @@ use uuid::Uuid;
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::attachments;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::{Change, NewEvent};
+use crate::error::forbidden;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::state::ApiState;
+use crate::store::access::OwnedApp;
 use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/providers", "All providers", list_providers)
-        .post("/providers", "Create a provider", create_provider)
+        .get("/providers", Permission::AnyCaller, "All providers", list_providers)
+        .post("/providers", Permission::Cluster, "Create a provider", create_provider)
         .request::<Provider>()
-        .get("/providers/{provider}", "A provider", read_provider)
-        .get("/resources", "All resources, newest first", list)
-        .get("/apps/{app}/resources", "Resources of an app", list_of_app)
-        .get("/apps/{app}/attachments", "Resources of an app with their names, oldest first", list_attachments)
-        .get("/apps/{app}/resources/{id}/usage", "Size, connections and limits of a database", usage::read)
-        .put("/providers/{provider}/resources/{id}/limits", "Replace the limits of a database", usage::set_limits)
+        .get("/providers/{provider}", Permission::AnyCaller, "A provider", read_provider)
+        .get("/resources", Permission::AnyCaller, "All resources, newest first", list)
+        .get("/apps/{app}/resources", Permission::App(Action::Read), "Resources of an app", list_of_app)
+        .get(
+            "/apps/{app}/attachments",
+            Permission::App(Action::Read),
+            "Resources of an app with their names, oldest first",
+            list_attachments,
+        )
+        .get(
+            "/apps/{app}/resources/{id}/usage",
+            Permission::App(Action::Read),
+            "Size, connections and limits of a database",
+            usage::read,
+        )
+        .put(
+            "/providers/{provider}/resources/{id}/limits",
+            Permission::Cluster,
+            "Replace the limits of a database",
+            usage::set_limits,
+        )
         .request::<DatabaseLimits>()
-        .get("/providers/{provider}/resources", "Resources of a provider", list_of_provider)
-        .post("/providers/{provider}/resources", "Provision a resource (?as=NAME)", provision::provision)
+        .get("/providers/{provider}/resources", Permission::AnyCaller, "Resources of a provider", list_of_provider)
+        .post(
+            "/providers/{provider}/resources",
+            Permission::AnyCaller,
+            "Provision a resource (?as=NAME)",
+            provision::provision,
+        )
         .request::<ResourceReq>()
-        .get("/providers/{provider}/resources/{id}", "A resource", read)
-        .put("/providers/{provider}/resources/{id}", "Record a resource that exists", record)
+        .get("/providers/{provider}/resources/{id}", Permission::Resource(Action::Read), "A resource", read)
+        .put("/providers/{provider}/resources/{id}", Permission::Cluster, "Record a resource that exists", record)
         .request::<Resource>()
-        .delete("/providers/{provider}/resources/{id}", "Deprovision a resource", provision::deprovision)
+        .delete(
+            "/providers/{provider}/resources/{id}",
+            Permission::Resource(Action::Deploy),
+            "Deprovision a resource",
+            provision::deprovision,
+        )
         .put(
             "/providers/{provider}/resources/{id}/apps/{app}",
+            Permission::App(Action::Deploy),
             "Attach a resource to an app (?as=NAME, ?main=true)",
             attach,
         )
-        .delete("/providers/{provider}/resources/{id}/apps/{app}", "Detach a resource from an app", detach)
+        .delete(
+            "/providers/{provider}/resources/{id}/apps/{app}",
+            Permission::App(Action::Deploy),
+            "Detach a resource from an app",
+            detach,
+        )
 }
 
-async fn list_providers(State(api): State<ApiState>) -> Result<Json<Vec<Provider>>> {
-    Ok(Json(store::resource::providers(&mut *api.sql().await?).await?))
+async fn list_providers(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Provider>>> {
+    let providers = store::resource::providers(&mut *api.sql().await?).await?;
+    Ok(Json(providers.into_iter().map(|provider| shown_to(&caller, provider)).collect()))
 }
 
-async fn read_provider(State(api): State<ApiState>, Path(provider): Path<String>) -> Result<Json<Provider>> {
-    Ok(Json(store::resource::get_provider(&mut *api.sql().await?, &provider).await?))
+async fn read_provider(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Path(provider): Path<String>,
+) -> Result<Json<Provider>> {
+    Ok(Json(shown_to(&caller, store::resource::get_provider(&mut *api.sql().await?, &provider).await?)))
+}
+
+/// The address of a provider may hold its password.
+fn shown_to(caller: &Caller, provider: Provider) -> Provider {
+    if caller.is_admin() { provider } else { Provider { url: HIDDEN.to_owned(), ..provider } }
+}
+
+fn app_ids(resource: &Resource) -> Vec<&str> {
+    resource.apps.iter().map(String::as_str).collect()
 }
 
 async fn create_provider(State(api): State<ApiState>, Input(input): Input<Provider>) -> Result<Json<Provider>> {
@@ -82,31 +132,37 @@ async fn create_provider(State(api): State<ApiState>, Input(input): Input<Provid
     Ok(Json(created))
 }
 
-async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Resource>>> {
-    Ok(Json(store::resource::list(&mut *api.sql().await?).await?))
+async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Resource>>> {
+    let sql = &mut *api.sql().await?;
+    let resources = store::resource::list(sql).await?;
+    Ok(Json(caller.filter(sql, resources, app_ids).await?))
 }
 
-async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Resource>>> {
+async fn list_of_app(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Resource>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::resource::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn list_attachments(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
 ) -> Result<Json<Vec<ResourceAttachment>>> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let attached = attachments::settle(change.sql(), &app).await?;
     change.commit().await?;
     Ok(Json(attached))
 }
 
-async fn list_of_provider(State(api): State<ApiState>, Path(provider): Path<String>) -> Result<Json<Vec<Resource>>> {
+async fn list_of_provider(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Path(provider): Path<String>,
+) -> Result<Json<Vec<Resource>>> {
     let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
-    Ok(Json(store::resource::of_provider(&mut sql, store::parse_uuid(&provider.id)?).await?))
+    let resources = store::resource::of_provider(&mut sql, store::parse_uuid(&provider.id)?).await?;
+    Ok(Json(caller.filter(&mut sql, resources, app_ids).await?))
 }
 
 async fn read(State(api): State<ApiState>, Path((provider, id)): Path<(String, String)>) -> Result<Json<Resource>> {
@@ -126,6 +182,15 @@ async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<App>> {
         apps.push(app);
     }
     Ok(apps)
+}
+
+fn check_one_team(caller: &Caller, apps: &[OwnedApp]) -> Result<()> {
+    if caller.is_bound_by_teams() && (apps.is_empty() || apps.iter().any(|app| app.team != apps[0].team)) {
+        return Err(forbidden(
+            "a resource belongs to apps of one team; only cluster administrators can make exceptions",
+        ));
+    }
+    Ok(())
 }
 
 /// Emits one event for each app, or a single one if there are no apps.
@@ -193,14 +258,20 @@ type Link = Path<(String, String, String)>;
 
 async fn attach(
     State(api): State<ApiState>,
+    caller: Caller,
     Query(options): Query<AttachOptions>,
-    Path((provider, id, app)): Link,
+    Authorized(app): Authorized,
+    Path((provider, id, _)): Link,
 ) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
-    store::resource::get(change.sql(), id).await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    if !store::resource::get(change.sql(), id).await?.apps.contains(&app.id) {
+        let mut owners = caller.require_on_resource(change.sql(), Action::Deploy, id).await?;
+        owners.push(store::access::get(change.sql(), app.uuid()?).await?);
+        check_one_team(&caller, &owners)?;
+    }
+    let app = store::app::lock(change.sql(), &app.id).await?;
     attachments::attach(change.sql(), &app, id, &options.name, options.main == "true").await?;
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::Resource, &stored, &[app.id]);
@@ -212,12 +283,12 @@ async fn attach(
 async fn detach(
     State(api): State<ApiState>,
     guard: PlatformGuard,
-    Path((provider, id, app)): Link,
+    Authorized(app): Authorized,
+    Path((provider, id, _)): Link,
 ) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
-    let app = store::app::get(change.sql(), &app).await?;
     let resource = store::resource::get(change.sql(), id).await?;
     guard.check_resource_removal(change.sql(), &app, &resource).await?;
     if !store::attachment::detach(change.sql(), id, Some(app.uuid()?)).await? {

@@ -1,7 +1,9 @@
 //! Routes and their certificates.
 
 mod certificate;
+pub(crate) mod dashboard;
 pub(super) mod domain;
+mod ownership;
 mod policy;
 mod rules;
 
@@ -9,12 +11,15 @@ pub(super) use certificate::check as check_certificate;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_types::access::Action;
 use flynn_types::controller::{App, EventType};
 use flynn_types::router::{Route, RouteKind};
 
 use super::managed_certificate;
 use crate::api::endpoints::Endpoints;
 use crate::api::platform_guard::PlatformGuard;
+use crate::audit;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result};
 use crate::input::RawBody;
@@ -23,24 +28,25 @@ use crate::store;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/routes", "All routes, newest first", list_all)
-        .get("/apps/{app}/routes", "Routes of an app, newest first", list)
-        .post("/apps/{app}/routes", "Create a route", create)
+        .get("/routes", Permission::AnyCaller, "All routes, newest first", list_all)
+        .get("/apps/{app}/routes", Permission::App(Action::Read), "Routes of an app, newest first", list)
+        .post("/apps/{app}/routes", Permission::App(Action::Deploy), "Create a route", create)
         .request::<Route>()
-        .get("/apps/{app}/routes/{kind}/{id}", "A route", read)
-        .put("/apps/{app}/routes/{kind}/{id}", "Replace a route", update)
+        .get("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Read), "A route", read)
+        .put("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Deploy), "Replace a route", update)
         .request::<Route>()
-        .delete("/apps/{app}/routes/{kind}/{id}", "Delete a route", delete)
+        .delete("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Deploy), "Delete a route", delete)
         .merge(policy::endpoints())
 }
 
-async fn list_all(State(api): State<ApiState>) -> Result<Json<Vec<Route>>> {
-    Ok(Json(store::route::list(&mut *api.sql().await?, None).await?))
+async fn list_all(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Route>>> {
+    let sql = &mut *api.sql().await?;
+    let routes = store::route::list(sql, None).await?;
+    Ok(Json(caller.filter(sql, routes, |route| route.parent_ref.rsplit('/').take(1).collect()).await?))
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Route>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Route>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let mut routes = store::route::list(&mut sql, Some(&parent_ref(&app))).await?;
     managed_certificate::present(&mut sql, &mut routes).await?;
     Ok(Json(routes))
@@ -49,6 +55,13 @@ async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Js
 /// Returns the `parent_ref` of an app's routes.
 fn parent_ref(app: &App) -> String {
     format!("controller/apps/{}", app.id)
+}
+
+fn address(route: &Route) -> String {
+    match route.kind {
+        RouteKind::Http => format!("{}{}", route.domain, route.path),
+        RouteKind::Tcp => format!("of the TCP port {}", route.port),
+    }
 }
 
 fn kind(name: &str) -> Result<RouteKind> {
@@ -69,25 +82,40 @@ async fn with_presented_certificate(sql: &mut sqlx::PgConnection, mut route: Rou
 
 type Reference = Path<(String, String, String)>;
 
-async fn read(State(api): State<ApiState>, Path((app, kind, id)): Reference) -> Result<Json<Route>> {
+async fn read(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, kind, id)): Reference,
+) -> Result<Json<Route>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let route = find(&mut sql, &app, &kind, &id).await?;
     Ok(Json(with_presented_certificate(&mut sql, route).await?))
 }
 
-async fn create(State(api): State<ApiState>, Path(app): Path<String>, body: RawBody) -> Result<Json<Route>> {
+async fn create(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Authorized(app): Authorized,
+    body: RawBody,
+) -> Result<Json<Route>> {
     let route: Route = body.decode()?;
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
     let drains = body.fields.get("drain_backends").and_then(serde_json::Value::as_bool);
-    let created = insert(&api, &mut change, &app, route, drains).await?;
+    let created = insert(&api, &mut change, Some(&caller), &app, route, drains).await?;
     change.commit().await?;
     Ok(Json(created))
 }
 
-/// Creates a route of an app. `drains` is the request's `drain_backends`, if it has one.
-async fn insert(api: &ApiState, change: &mut Change, app: &App, input: Route, drains: Option<bool>) -> Result<Route> {
+/// Creates a route of an app. `drains` is the request's `drain_backends`, if it has one. A route without a
+/// caller is the platform's choice.
+async fn insert(
+    api: &ApiState,
+    change: &mut Change,
+    caller: Option<&Caller>,
+    app: &App,
+    input: Route,
+    drains: Option<bool>,
+) -> Result<Route> {
     let mut route = Route { parent_ref: parent_ref(app), ..input };
     // Clients derive the default service from the app's present name.
     if route.service == format!("{}-web", app.name) {
@@ -103,6 +131,10 @@ async fn insert(api: &ApiState, change: &mut Change, app: &App, input: Route, dr
     rules::check_names(&mut route, None)?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;
+    if let Some(caller) = caller {
+        ownership::check(api, change.sql(), caller, app, &route, None).await?;
+        audit::describe(format!("Create the route {}", address(&route)));
+    }
     rules::resolve_drain_backends(change, &mut route, drains).await?;
     let managed = match &*route.managed_certificate_domain {
         "" => String::new(),
@@ -132,15 +164,16 @@ pub(super) fn event(kind: EventType, route: &Route) -> NewEvent {
 /// Replaces a route. Absent fields are reset, except for certificates and `drain_backends`.
 async fn update(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
-    Path((app, kind, id)): Reference,
+    Authorized(app): Authorized,
+    Path((_, kind, id)): Reference,
     mut body: RawBody,
 ) -> Result<Json<Route>> {
     // The type in the path overrides the one in the body.
     body.set("type", store::route::name(self::kind(&kind)?));
     let input: Route = body.decode()?;
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
     store::route::lock_all(change.sql()).await?;
     let old = find(change.sql(), &app, &kind, &id).await?;
     // The Unicode form (`bücher.example`) names the same domain.
@@ -172,6 +205,9 @@ async fn update(
     rules::check_names(&mut route, Some(&old))?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, &app)?;
+    let requested = Route { managed_certificate_domain: input.managed_certificate_domain.clone(), ..route.clone() };
+    ownership::check(&api, change.sql(), &caller, &app, &requested, Some(&old)).await?;
+    audit::describe(format!("Change the route {}", address(&route)));
     rules::inherit_drain_backends(change.sql(), &mut route, id).await?;
     let unlinks = body.fields.get("certificate").is_some_and(serde_json::Value::is_null);
     let has_own = pair.is_some() || (!unlinks && old.certificate.is_some());
@@ -202,15 +238,20 @@ async fn update(
     Ok(Json(changed))
 }
 
-async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Path((app, kind, id)): Reference) -> Result<()> {
+async fn delete(
+    State(api): State<ApiState>,
+    guard: PlatformGuard,
+    Authorized(app): Authorized,
+    Path((_, kind, id)): Reference,
+) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), &app, &kind, &id).await?;
     guard.check_route_removal(change.sql(), &app, &route).await?;
     if store::route::has_dependents(change.sql(), &route).await? {
         return Err(crate::error::invalid("", "Route has dependent routes"));
     }
+    audit::describe(format!("Delete the route {}", address(&route)));
     store::route::delete(change.sql(), route.kind, store::parse_uuid(&route.id)?).await?;
     change.emit(event(EventType::RouteDeletion, &route));
     change.commit().await
@@ -256,7 +297,7 @@ pub(super) async fn add_default(
         let is_managed = is_automatic || !template.managed_certificate_domain.is_empty();
         let managed_certificate_domain = if is_managed { domain.clone() } else { String::new() };
         let route = Route { domain: domain.clone(), managed_certificate_domain, ..template.without_key() };
-        let created = insert(api, change, app, route, former_domain.is_none().then_some(true)).await?;
+        let created = insert(api, change, None, app, route, former_domain.is_none().then_some(true)).await?;
         store::route_policy::set(change.sql(), store::parse_uuid(&created.id)?, &policy).await?;
     }
     Ok(())

@@ -3,10 +3,13 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use chrono::Utc;
+use flynn_types::access::Action;
+use flynn_types::controller::App;
 use flynn_types::controller::{Schedule, ScheduledRun};
 use flynn_types::error::ApiError;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Permission};
 use crate::cron::{self, Times};
 use crate::database::Change;
 use crate::error::{Result, invalid};
@@ -20,24 +23,33 @@ type Reference = Path<(String, String)>;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/apps/{app}/schedules", "Schedules of an app", list)
-        .post("/apps/{app}/schedules", "Add a schedule", create)
+        .get("/apps/{app}/schedules", Permission::App(Action::Read), "Schedules of an app", list)
+        .post("/apps/{app}/schedules", Permission::App(Action::Run), "Add a schedule", create)
         .request::<Schedule>()
-        .delete("/apps/{app}/schedules/{number}", "Remove a schedule with its history", delete)
-        .post("/apps/{app}/schedules/{number}/runs", "Start a run now", trigger)
-        .get("/apps/{app}/scheduled-runs", "Runs of an app's schedules, newest first", list_runs)
-        .get("/apps/{app}/scheduled-runs/{id}", "A run with its output", read_run)
+        .delete(
+            "/apps/{app}/schedules/{number}",
+            Permission::App(Action::Run),
+            "Remove a schedule with its history",
+            delete,
+        )
+        .post("/apps/{app}/schedules/{number}/runs", Permission::App(Action::Run), "Start a run now", trigger)
+        .get(
+            "/apps/{app}/scheduled-runs",
+            Permission::App(Action::Read),
+            "Runs of an app's schedules, newest first",
+            list_runs,
+        )
+        .get("/apps/{app}/scheduled-runs/{id}", Permission::App(Action::Read), "A run with its output", read_run)
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Schedule>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Schedule>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::schedule::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn create(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
     Input(new): Input<Schedule>,
 ) -> Result<Json<Schedule>> {
     if new.args.first().is_none_or(String::is_empty) {
@@ -47,7 +59,7 @@ async fn create(
     let next = next.ok_or_else(|| invalid("", format!("the time {:?} never comes", new.expression)))?;
 
     let mut change = api.change().await?;
-    let app_id = store::app::lock(change.sql(), &app).await?.uuid()?;
+    let app_id = store::app::lock(change.sql(), &app.id).await?.uuid()?;
     let existing = store::schedule::of_app(change.sql(), app_id).await?;
     if existing.len() >= MAX_SCHEDULES_PER_APP {
         return Err(invalid("", format!("an app may have {MAX_SCHEDULES_PER_APP} schedules")));
@@ -61,20 +73,24 @@ async fn create(
     Ok(Json(created))
 }
 
-async fn lock(change: &mut Change, app: &str, number: &str) -> Result<(AppUuid, Schedule)> {
-    let app_id = store::app::get(change.sql(), app).await?.uuid()?;
+async fn lock(change: &mut Change, app: &App, number: &str) -> Result<(AppUuid, Schedule)> {
+    let app_id = app.uuid()?;
     let found = store::schedule::lock(change.sql(), app_id, number).await?;
     Ok((app_id, found.ok_or_else(|| ApiError::object_not_found(format!("the app has no schedule {number}")))?))
 }
 
-async fn delete(State(api): State<ApiState>, Path((app, number)): Reference) -> Result<()> {
+async fn delete(State(api): State<ApiState>, Authorized(app): Authorized, Path((_, number)): Reference) -> Result<()> {
     let mut change = api.change().await?;
     let (app_id, schedule) = lock(&mut change, &app, &number).await?;
     store::schedule::delete(change.sql(), app_id, schedule.number).await?;
     change.commit().await
 }
 
-async fn trigger(State(api): State<ApiState>, Path((app, number)): Reference) -> Result<Json<ScheduledRun>> {
+async fn trigger(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, number)): Reference,
+) -> Result<Json<ScheduledRun>> {
     let mut change = api.change().await?;
     let (app_id, schedule) = lock(&mut change, &app, &number).await?;
     let run = cron::create_run(&mut change, app_id, &schedule, Utc::now()).await?;
@@ -84,15 +100,17 @@ async fn trigger(State(api): State<ApiState>, Path((app, number)): Reference) ->
     Ok(Json(run))
 }
 
-async fn list_runs(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<ScheduledRun>>> {
+async fn list_runs(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<ScheduledRun>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::schedule::runs(&mut sql, app.uuid()?).await?))
 }
 
-async fn read_run(State(api): State<ApiState>, Path((app, id)): Reference) -> Result<Json<ScheduledRun>> {
+async fn read_run(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Reference,
+) -> Result<Json<ScheduledRun>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let found = store::schedule::find_run(&mut sql, app.uuid()?, &id).await?;
     Ok(Json(found.ok_or_else(|| ApiError::object_not_found(format!("the app has no scheduled run {id}")))?))
 }

@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::watch::{self, Watchable};
 use crate::api::endpoints::Endpoints;
+use crate::auth::Permission;
 use crate::database::NewEvent;
 use crate::error::{Result, invalid};
 use crate::events::{Filter, StoredEvent};
@@ -21,12 +22,12 @@ use crate::store;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/sinks", "Log sinks as a list or a stream (?since=)", list_or_stream)
+        .get("/sinks", Permission::Cluster, "Log sinks as a list or a stream (?since=)", list_or_stream)
         .response::<Vec<Sink>>()
-        .post("/sinks", "Create a log sink", create)
+        .post("/sinks", Permission::Cluster, "Create a log sink", create)
         .request::<Sink>()
-        .get("/sinks/{id}", "A log sink", read)
-        .delete("/sinks/{id}", "Delete a log sink", delete)
+        .get("/sinks/{id}", Permission::Cluster, "A log sink", read)
+        .delete("/sinks/{id}", Permission::Cluster, "Delete a log sink", delete)
 }
 
 async fn list_or_stream(

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use sqlx::PgPool;
 
 use crate::api::endpoints::Endpoints;
+use crate::auth::Permission;
 use crate::error::Error;
 use crate::state::ApiState;
 
@@ -25,9 +26,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/.well-known/status", "Health", status)
-        .get(PUBLIC_STATUS, "Health, without a key", public_status)
-        .get("/ca-cert", "The cluster's CA certificate", ca_cert)
+        .get("/.well-known/status", Permission::AnyCaller, "Health", status)
+        .get(PUBLIC_STATUS, Permission::Public, "Health, without a key", public_status)
+        .get("/ca-cert", Permission::Public, "The cluster's CA certificate", ca_cert)
 }
 
 /// Caches the public health check, so that unauthenticated callers cause at most one query per interval.

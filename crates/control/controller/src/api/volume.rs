@@ -10,12 +10,14 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
+use flynn_types::access::Action;
 use flynn_types::controller::{App, DETACHED, EventType, Volume, VolumeState};
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 
 use super::watch::{self, Watchable};
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Permission};
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::events::{Filter, StoredEvent};
@@ -25,14 +27,24 @@ use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/volumes", "Volumes as a list or a stream (?since=)", list_or_stream)
+        .get("/volumes", Permission::Cluster, "Volumes as a list or a stream (?since=)", list_or_stream)
         .response::<Vec<Volume>>()
-        .put("/volumes/{id}", "Record the state of a volume", record)
+        .put("/volumes/{id}", Permission::Platform, "Record the state of a volume", record)
         .request::<Volume>()
-        .get("/apps/{app}/volumes", "Volumes of an app", list_of_app)
-        .get("/apps/{app}/volumes/{id}", "A volume", read)
-        .put("/apps/{app}/volumes/{id}/decommission", "Decommission a volume", decommission)
-        .put("/apps/{app}/volumes/{id}/number/{number}", "Give a volume to the job with this number", attach)
+        .get("/apps/{app}/volumes", Permission::App(Action::Read), "Volumes of an app", list_of_app)
+        .get("/apps/{app}/volumes/{id}", Permission::App(Action::Read), "A volume", read)
+        .put(
+            "/apps/{app}/volumes/{id}/decommission",
+            Permission::App(Action::Deploy),
+            "Decommission a volume",
+            decommission,
+        )
+        .put(
+            "/apps/{app}/volumes/{id}/number/{number}",
+            Permission::App(Action::Deploy),
+            "Give a volume to the job with this number",
+            attach,
+        )
         .merge(mounts::endpoints())
         .merge(snapshots::endpoints())
 }
@@ -99,22 +111,27 @@ fn event(volume: &Volume) -> NewEvent {
     NewEvent::new(EventType::Volume, &volume.id, volume).app_str(&volume.app_id)
 }
 
-async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Volume>>> {
+async fn list_of_app(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Volume>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::volume::of_app(&mut sql, app.uuid()?).await?))
 }
 
-async fn read(State(api): State<ApiState>, Path((app, id)): Path<(String, String)>) -> Result<Json<Volume>> {
+async fn read(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
+) -> Result<Json<Volume>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let volume = store::volume::get(&mut sql, store::parse_uuid(&id)?).await?;
     if volume.app_id == app.id { Ok(Json(volume)) } else { Err(Error::NotFound) }
 }
 
-async fn decommission(State(api): State<ApiState>, Path((app, id)): Path<(String, String)>) -> Result<Json<Volume>> {
+async fn decommission(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
+) -> Result<Json<Volume>> {
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
     let stored = store::volume::decommission(change.sql(), store::parse_uuid(&id)?, app.uuid()?).await?;
     change.emit(event(&stored));
     change.commit().await?;
@@ -147,12 +164,13 @@ fn find<'a>(volumes: &'a [Volume], id: &str) -> Result<&'a Volume> {
 /// The scheduler restarts the job on this volume. The volume that the job had is detached, and keeps its data.
 async fn attach(
     State(api): State<ApiState>,
-    Path((app, id, number)): Path<(String, String, String)>,
+    Authorized(app): Authorized,
+    Path((_, id, number)): Path<(String, String, String)>,
 ) -> Result<Json<Volume>> {
     let number = number.parse::<u16>().ok().map(u32::from).filter(|number| *number != DETACHED);
     let number = number.ok_or_else(|| invalid("number", "must be the number of a job, from 1"))?;
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let volumes = managed(change.sql(), &app).await?;
     let volume = find(&volumes, &id)?;
     if volume.decommissioned_at.is_some() {

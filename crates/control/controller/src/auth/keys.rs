@@ -1,5 +1,6 @@
 //! Keys of the controller.
 
+use flynn_types::access::component_key;
 use flynn_types::secret::Secret;
 
 /// The accepted keys, each with its name in logs.
@@ -18,6 +19,13 @@ impl Keys {
     /// Returns the key for the controller's own calls. Other components accept any single key of the list.
     pub fn first(&self) -> Option<&str> {
         self.0.first().map(|(key, _)| key.expose().as_str())
+    }
+
+    /// Returns the name of the component whose key this is. Compares in constant time.
+    pub(crate) fn component_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let (name, _) = key.split_once('.')?;
+        let derived = self.0.iter().map(|(accepted, _)| (component_key(accepted.expose(), name).into(), String::new()));
+        Self(derived.collect()).id_of(key).map(|_| name)
     }
 
     /// Returns the name of a key if it is accepted. Compares in constant time.

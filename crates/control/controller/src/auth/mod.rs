@@ -1,40 +1,33 @@
 //! Authentication and authorization.
 
+mod caller;
+mod component;
+mod extract;
 mod keys;
+mod permission;
+mod require;
 mod scope;
+pub(crate) mod secrets;
 mod token;
 
+pub(crate) use caller::{Caller, Rights, Scope};
+pub(crate) use component::Component;
+pub(crate) use extract::{Authorized, Revocation};
 pub use keys::Keys;
+pub(crate) use permission::{PathParameters, Permission};
 pub use token::{TokenError, TokenKey};
 
-use axum::http::{HeaderMap, Method};
+use axum::http::HeaderMap;
 use chrono::{DateTime, Utc};
 use flynn_http::Authorization;
+use flynn_types::access::TOKEN_PREFIX;
 use flynn_types::secret::Secret;
 
 use crate::config::Config;
 use scope::Access;
 
-/// The caller's name for logs, and their permissions.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Identity {
-    /// The key's or the token's id.
-    pub(crate) id: String,
-    /// A token's user.
-    pub(crate) user: String,
-    access: Access,
-}
-
-impl Identity {
-    pub(crate) fn is_allowed(&self, method: &Method, path: &str) -> bool {
-        self.access.allows(method, path)
-    }
-
-    /// Whether the caller has full access. Operations that give control over the cluster require it.
-    pub(crate) fn is_admin(&self) -> bool {
-        self.access == Access::All
-    }
-}
+/// The name of all callers with the cluster's key.
+pub(crate) const CLUSTER_KEY: &str = "cluster key";
 
 /// The content of the `Authorization` header.
 enum Credentials {
@@ -47,17 +40,31 @@ pub(crate) fn has_password(headers: &HeaderMap) -> bool {
     matches!(credentials(headers), Some(Credentials::Key(key)) if !key.expose().is_empty())
 }
 
-/// Authenticates a request. `None` means 401.
-pub(crate) fn identify(config: &Config, headers: &HeaderMap, now: DateTime<Utc>) -> Option<Identity> {
+/// Returns the request's credential if it is one that the controller issues. Git may send it with any user name.
+pub(crate) fn issued_token(headers: &HeaderMap) -> Option<Secret> {
+    let (Credentials::Key(text) | Credentials::Token(text)) = credentials(headers)?;
+    let text = text.expose().trim_start_matches("Bearer ");
+    text.starts_with(TOKEN_PREFIX).then(|| text.into())
+}
+
+/// Authenticates a request by a key, or by the token of an outside issuer. Neither needs the database.
+pub(crate) fn identify(config: &Config, headers: &HeaderMap, now: DateTime<Utc>) -> Option<Caller> {
     match credentials(headers)? {
         Credentials::Key(key) => {
-            let id = config.keys.id_of(key.expose())?;
-            Some(Identity { id, ..Identity::default() })
+            if let Some(id) = config.keys.id_of(key.expose()) {
+                return Some(Caller::new(CLUSTER_KEY, id, Rights::Everything));
+            }
+            let name = config.keys.component_of(key.expose())?;
+            Some(Caller::new(name, name.to_owned(), Rights::Component(Component::named(name)?)))
         }
         Credentials::Token(text) => {
             let token = config.tokens.as_ref()?.verify(text.expose(), now);
             let token = token.inspect_err(|err| tracing::debug!(%err, "access token refused")).ok()?;
-            Some(Identity { id: token.id, user: token.user, access: Access::from_token(token.scopes, token.grants) })
+            let rights = match Access::from_token(token.scopes, token.grants) {
+                Access::All => Rights::Everything,
+                limited => Rights::Outside(limited),
+            };
+            Some(Caller::new(&token.user, token.id, rights))
         }
     }
 }

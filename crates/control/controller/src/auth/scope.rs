@@ -1,13 +1,13 @@
-//! Permissions of access tokens.
+//! Permissions of the tokens of outside issuers.
 
 use std::collections::BTreeMap;
 
 use axum::http::Method;
+use flynn_types::access::Action;
 
 /// The permissions of a credential.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    #[default]
     All,
     /// Permissions by app id.
     Apps(BTreeMap<String, Vec<String>>),
@@ -25,6 +25,16 @@ impl Access {
     pub(crate) fn from_token(scopes: Vec<String>, grants: Vec<Grant>) -> Self {
         let everything = scopes.is_empty() && grants.is_empty() || scopes.iter().any(|scope| is_admin_scope(scope));
         if everything { Self::All } else { Self::Apps(grants.into_iter().collect()) }
+    }
+
+    /// Outside issuers know only reading, which includes the variables, and writing.
+    pub(crate) fn may(&self, action: Action, app_id: &str) -> bool {
+        let method = match action {
+            Action::Read | Action::Reveal => Method::GET,
+            Action::Operate | Action::Deploy | Action::Run | Action::Delete => Method::POST,
+            Action::Manage => return false,
+        };
+        self.allows(&method, &format!("/apps/{app_id}"))
     }
 
     pub(crate) fn allows(&self, method: &Method, path: &str) -> bool {

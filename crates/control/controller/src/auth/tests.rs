@@ -94,7 +94,7 @@ fn credentials_come_in_one_header() {
     let basic = |user: &str, password: &str| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")));
     let id = |value: &str| {
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
-        identify(&config, &headers, now()).map(|identity| identity.id)
+        identify(&config, &headers, now()).map(|caller| caller.credential)
     };
     assert_eq!(id(&basic("", "one")).as_deref(), Some("first"));
     assert_eq!(id(&basic("anybody", "two")).as_deref(), Some("second"));

@@ -8,6 +8,7 @@ use serde::Serialize;
 use sqlx::types::Json;
 use sqlx::{PgConnection, PgPool, Postgres, Transaction};
 
+use crate::audit;
 use crate::error::Result;
 use crate::store::AppUuid;
 
@@ -94,14 +95,15 @@ impl Change {
     }
 
     pub(crate) async fn commit(mut self) -> Result<()> {
+        audit::write_with_change(&mut self.transaction).await?;
         for event in self.events {
             let insert = sqlx::query(
-                "INSERT INTO events (app_id, object_type, object_id, unique_id, data, op) VALUES ($1, $2, $3, $4, $5, $6)
-                 ON CONFLICT (unique_id) DO NOTHING",
+                "INSERT INTO events (app_id, object_type, object_id, unique_id, data, op, author)
+                 VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (unique_id) DO NOTHING",
             );
             let insert = insert.bind(event.app_id).bind(event.kind.as_str()).bind(event.object_id);
             let insert = insert.bind(event.unique_id).bind(event.data).bind(event.op.map(Op::as_str));
-            insert.execute(&mut *self.transaction).await?;
+            insert.bind(audit::author()).execute(&mut *self.transaction).await?;
         }
         self.transaction.commit().await?;
 

@@ -19,7 +19,8 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 7] = [
+const TABLES: [Table; 8] = [
+    Table("users", ("id", "uuid"), &["totp_key"]),
     Table("releases", ("release_id", "uuid"), &["env", "processes"]),
     Table("resources", ("resource_id", "uuid"), &["env"]),
     Table("certificates", ("id", "uuid"), &["key"]),

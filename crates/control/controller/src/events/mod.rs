@@ -6,12 +6,16 @@ mod stream;
 pub(crate) use feed::Feed;
 pub(crate) use stream::{live, resumed};
 
+use flynn_types::access::WithAuthor;
+
 use crate::store::AppUuid;
 
 /// Which events a reader wants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) app_id: Option<AppUuid>,
+    /// Limits stored events. Apps come and go during a stream, so its reader checks each live event itself.
+    pub(crate) visible_apps: Option<Vec<AppUuid>>,
     /// All when empty.
     pub(crate) kinds: Vec<String>,
     pub(crate) object_id: Option<String>,
@@ -37,12 +41,12 @@ pub(crate) struct StoredEvent {
     pub(crate) kind: String,
     pub(crate) object_id: String,
     /// The event as clients get it.
-    pub(crate) event: flynn_types::controller::Event,
+    pub(crate) event: WithAuthor<flynn_types::controller::Event>,
 }
 
 impl StoredEvent {
     /// The object that the event carries, if it can be read.
     pub(crate) fn data<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
-        serde_json::from_str(self.event.data.as_ref()?.get()).ok()
+        serde_json::from_str(self.event.object.data.as_ref()?.get()).ok()
     }
 }

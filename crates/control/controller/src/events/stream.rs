@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use flynn_http::Item;
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::Event;
 use futures_util::Stream;
 use sqlx::PgPool;
@@ -35,7 +36,7 @@ pub(crate) async fn resumed(
     filter: Filter,
     after: Option<i64>,
     count: Option<i64>,
-) -> Result<impl Stream<Item = Result<Item<Event>, String>> + Send + use<>> {
+) -> Result<impl Stream<Item = Result<Item<WithAuthor<Event>>, String>> + Send + use<>> {
     let subscription = feed.subscribe(filter.clone());
     let until = store::event::newest(&mut *flynn_database::acquire(pool).await?).await?;
     let mut last = after.unwrap_or(until);
@@ -46,14 +47,14 @@ pub(crate) async fn resumed(
     Ok(futures_util::stream::unfold(Some(state), |state| async move {
         let mut state = state?;
         match state.next().await {
-            Ok(event) => Some((Ok(Item { id: Some(event.id.to_string()), data: event }), Some(state))),
+            Ok(event) => Some((Ok(Item { id: Some(event.object.id.to_string()), data: event }), Some(state))),
             Err(reason) => Some((Err(reason), None)),
         }
     }))
 }
 
 impl State {
-    async fn next(&mut self) -> Result<Event, String> {
+    async fn next(&mut self) -> Result<WithAuthor<Event>, String> {
         if self.page.is_empty() && self.last < self.until {
             let page = async {
                 let mut connection = flynn_database::acquire(&self.pool).await?;

@@ -42,7 +42,7 @@ pub(super) fn of(before: &Release, after: &Release) -> String {
 }
 
 /// Returns the name, the process type and the value of each variable.
-fn variables(release: &Release) -> BTreeSet<(&str, &str, &str)> {
+pub(crate) fn variables(release: &Release) -> BTreeSet<(&str, &str, &str)> {
     let scopes =
         release.processes.iter().map(|(kind, process)| (kind.as_str(), &process.env)).chain([("", &release.env)]);
     scopes.flat_map(|(kind, env)| env.iter().map(move |(name, value)| (name.as_str(), kind, value.as_str()))).collect()

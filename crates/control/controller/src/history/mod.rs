@@ -4,10 +4,13 @@
 
 mod description;
 
+pub(crate) use description::variables;
+
 use flynn_types::controller::{App, HistoryEntry, Release, ReleaseStatus};
 use sqlx::PgConnection;
 
 use crate::app_data::AppData;
+use crate::audit;
 use crate::error::Result;
 use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
@@ -25,6 +28,7 @@ pub(crate) async fn catch_up(sql: &mut PgConnection, app: &App) -> Result<()> {
         let entry = HistoryEntry {
             description: description::of(&before, &release),
             status: if missing.has_served { ReleaseStatus::Replaced } else { ReleaseStatus::Created },
+            author: missing.author,
             created_at: release.created_at,
             release_id: release.id,
             number: store::history::next_number(sql, app_id).await?,
@@ -81,7 +85,13 @@ async fn entry_to_serve(sql: &mut PgConnection, app: &App, release: ReleaseUuid)
         None => "Deploy the release of another app".to_owned(),
     };
     let number = store::history::next_number(sql, app_id).await?;
-    let entry = HistoryEntry { number, release_id: release.to_string(), description, ..HistoryEntry::default() };
+    let entry = HistoryEntry {
+        number,
+        release_id: release.to_string(),
+        description,
+        author: audit::author(),
+        ..HistoryEntry::default()
+    };
     store::history::insert(sql, app_id, &entry, None).await?;
     Ok(Some(entry))
 }

@@ -1,6 +1,7 @@
 //! Limits and rules for each request body.
 //! A test in `api::openapi` fails if these fields differ from those of the wire types.
 
+use flynn_types::access::{Amounts, AppAccessChange, Invitation, Role, Token};
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, WithExternalAccount};
 use flynn_types::controller::{
     App, DomainMigration, Formation, HistoryEntry, Job, NewJob, Provider, Release, Resource, ResourceReq,
@@ -32,8 +33,14 @@ const COUNTS: Kind = Kind::Map(&Kind::Number(i64::MIN, i64::MAX));
 const TAGS: Kind = Kind::Map(&TEXT_MAP);
 const RESOURCES: Kind = Kind::Map(&Kind::Object(&[("request", I64), ("limit", I64)]));
 
-const HISTORY_ENTRY: Kind =
-    Kind::Object(&[("number", I32), ("release", NAME), ("description", LONG), ("status", LONG), ("created_at", TIME)]);
+const HISTORY_ENTRY: Kind = Kind::Object(&[
+    ("number", I32),
+    ("release", NAME),
+    ("description", LONG),
+    ("status", LONG),
+    ("author", NAME),
+    ("created_at", TIME),
+]);
 const CHECK: Kind = Kind::Object(&[
     ("type", LONG),
     ("interval", COUNT),
@@ -246,6 +253,18 @@ bodies! {
     ];
     RouteWithPolicy: [], [("route", Kind::Object(Route::FIELDS)), ("policy", Kind::Object(RoutePolicy::FIELDS))];
     History: [], [("entries", Kind::List(&HISTORY_ENTRY))];
+    Amounts: [], [("memory_bytes", COUNT), ("jobs", COUNT), ("databases", COUNT)];
+    NewRole: [], [("role", SHORT)];
+    AppAccessChange: [], [("team", SHORT), ("is_protected", BOOL)];
+    Invitation: [], [
+        ("id", SHORT), ("email", SHORT), ("is_admin", BOOL), ("is_reset", BOOL), ("role", SHORT), ("team", SHORT),
+        ("app", SHORT), ("invited_by", SHORT), ("expires_at", TIME), ("url", NAME),
+    ];
+    Token: [], [
+        ("id", SHORT), ("name", Kind::Text(100)), ("owner", SHORT), ("apps", NAMES), ("actions", NAMES), ("expires_at", TIME),
+        ("last_used_at", TIME), ("created_at", TIME), ("secret", SHORT),
+    ];
+    AccessRecords: [], [("rows", Kind::List(&Kind::Any))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];
 }
 
@@ -268,4 +287,15 @@ pub(crate) struct RouteWithPolicy {
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct History {
     pub(crate) entries: Vec<HistoryEntry>,
+}
+
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct NewRole {
+    pub(crate) role: Role,
+}
+
+/// Rows in a form that only a controller of the same version reads.
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+pub(crate) struct AccessRecords {
+    pub(crate) rows: Vec<serde_json::Value>,
 }

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use crate::error::{Error, Result, invalid};
-pub(crate) use bodies::{History, ReleaseRef, RouteWithPolicy, STRATEGIES};
+pub(crate) use bodies::{AccessRecords, History, NewRole, ReleaseRef, RouteWithPolicy, STRATEGIES};
 pub(crate) use schema::{Field, Kind};
 
 /// A validated and decoded body.

@@ -29,7 +29,7 @@ fn as_id(reference: &str) -> Option<AppUuid> {
 
 /// Finds an app by id or name. `lock` blocks updates until the transaction ends, but not foreign key checks: inserting
 /// an event makes one while it holds the lock that orders events.
-async fn look_up(sql: &mut PgConnection, reference: &str, lock: bool) -> Result<App> {
+pub(super) async fn look_up(sql: &mut PgConnection, reference: &str, lock: bool) -> Result<PgRow> {
     let found = if lock {
         sqlx::query(
             "SELECT * FROM apps WHERE deleted_at IS NULL AND (app_id = $1 OR name = $2) ORDER BY app_id = $1 DESC NULLS LAST LIMIT 1 FOR NO KEY UPDATE",
@@ -40,21 +40,15 @@ async fn look_up(sql: &mut PgConnection, reference: &str, lock: bool) -> Result<
         )
     };
     let row = found.bind(as_id(reference)).bind(reference).fetch_optional(sql).await?;
-    Ok(app(&row.ok_or(Error::NotFound)?)?)
+    row.ok_or(Error::NotFound)
 }
 
 pub(crate) async fn get(sql: &mut PgConnection, reference: &str) -> Result<App> {
-    look_up(sql, reference, false).await
+    Ok(app(&look_up(sql, reference, false).await?)?)
 }
 
 pub(crate) async fn lock(sql: &mut PgConnection, reference: &str) -> Result<App> {
-    look_up(sql, reference, true).await
-}
-
-/// All, newest first.
-pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<App>> {
-    let rows = sqlx::query("SELECT * FROM apps WHERE deleted_at IS NULL ORDER BY created_at DESC, app_id");
-    Ok(all(&rows.fetch_all(sql).await?, app)?)
+    Ok(app(&look_up(sql, reference, true).await?)?)
 }
 
 /// Inserts an app whose defaults are filled in. A unique index refuses a duplicate name.

@@ -91,3 +91,22 @@ pub(crate) async fn lock_all(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Re
     );
     Ok(rows.bind(ids).fetch_all(sql).await?)
 }
+
+/// Returns the artifacts that have this layer at this address.
+pub(crate) async fn with_layer(sql: &mut PgConnection, url_template: &str, layer: &str) -> Result<Vec<ArtifactUuid>> {
+    let query =
+        "SELECT artifact_id FROM artifacts WHERE deleted_at IS NULL AND layer_url_template = $1 AND manifest @> $2";
+    let part = serde_json::json!({ "rootfs": [{ "layers": [{ "id": layer }] }] });
+    Ok(sqlx::query_scalar(query).bind(url_template).bind(Json(part)).fetch_all(sql).await?)
+}
+
+pub(crate) async fn record_upload(sql: &mut PgConnection, id: ArtifactUuid, uploader: &str) -> Result<()> {
+    let insert = sqlx::query("INSERT INTO artifact_uploads VALUES ($1, $2) ON CONFLICT DO NOTHING");
+    insert.bind(id).bind(uploader).execute(sql).await?;
+    Ok(())
+}
+
+pub(crate) async fn is_upload_of(sql: &mut PgConnection, id: ArtifactUuid, uploader: &str) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT FROM artifact_uploads WHERE artifact_id = $1 AND uploader = $2)";
+    Ok(sqlx::query_scalar(query).bind(id).bind(uploader).fetch_one(sql).await?)
+}

@@ -69,3 +69,8 @@ pub(crate) async fn insert_migration(sql: &mut PgConnection, new: &DomainMigrati
         finished_at: row.time("finished_at")?,
     })
 }
+
+/// Whether the cluster had apps before the downloads for builds followed their network rules.
+pub(crate) async fn predates_confined_fetches(sql: &mut PgConnection) -> Result<bool> {
+    Ok(sqlx::query_scalar("SELECT EXISTS (TABLE unconfined_fetches)").fetch_one(sql).await?)
+}

@@ -1,5 +1,6 @@
 //! `deployments`.
 
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::{Deployment, DeploymentStatus};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
@@ -7,6 +8,7 @@ use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
 use super::{AppUuid, Columns as _, DeploymentUuid, ReleaseUuid, all};
+use crate::audit;
 use crate::error::{Error, Result};
 
 fn deployment(row: &PgRow) -> sqlx::Result<Deployment> {
@@ -36,12 +38,12 @@ pub(crate) async fn get(sql: &mut PgConnection, id: DeploymentUuid) -> Result<De
     Ok(deployment(&row.bind(id).fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Deployment>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<WithAuthor<Deployment>>> {
     let rows = sqlx::query(
         "SELECT *, deployment_status(deployment_id) AS status FROM deployments WHERE app_id = $1
          ORDER BY created_at DESC, deployment_id",
     );
-    Ok(all(&rows.bind(app_id).fetch_all(sql).await?, deployment)?)
+    Ok(all(&rows.bind(app_id).fetch_all(sql).await?, |row| super::with_author(row, deployment(row)?))?)
 }
 
 /// Records a deployment; an index refuses a second unfinished one of an app. `kind` is `code` or `config`; one without
@@ -49,8 +51,8 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Ve
 pub(crate) async fn insert(sql: &mut PgConnection, new: &Deployment, kind: &str, finished: bool) -> Result<Deployment> {
     let insert = sqlx::query(
         "INSERT INTO deployments (deployment_id, app_id, old_release_id, new_release_id, strategy, processes, tags,
-            deploy_timeout, deploy_batch_size, type, finished_at)
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, CASE WHEN $11 THEN now() END)
+            deploy_timeout, deploy_batch_size, type, finished_at, author)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, CASE WHEN $11 THEN now() END, $13)
          RETURNING *, $12 AS status",
     );
     let insert = insert
@@ -60,7 +62,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Deployment, kind: &str,
     let insert = insert.bind(ReleaseUuid::parse(&new.new_release_id)?).bind(&new.strategy).bind(Json(&new.processes));
     let insert = insert.bind(Json(&new.tags)).bind(new.deploy_timeout).bind(new.deploy_batch_size).bind(kind);
     let status = new.status.unwrap_or_default().as_str();
-    Ok(deployment(&insert.bind(finished).bind(status).fetch_one(sql).await?)?)
+    Ok(deployment(&insert.bind(finished).bind(status).bind(audit::author()).fetch_one(sql).await?)?)
 }
 
 /// Marks a deployment as cancelled, so that the worker rolls it back.

@@ -1,6 +1,7 @@
 //! `events`.
 
 use flynn_database::encryption::decrypt_raw_json;
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::{Event, EventType};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Postgres, QueryBuilder, Row as _};
@@ -8,7 +9,7 @@ use sqlx::{PgConnection, Postgres, QueryBuilder, Row as _};
 use super::{AppUuid, Columns as _, all};
 use crate::events::{Filter, StoredEvent};
 
-const SELECT: &str = "SELECT event_id, app_id, object_type, object_id, data, created_at FROM events WHERE true";
+const SELECT: &str = "SELECT event_id, app_id, object_type, object_id, data, created_at, author FROM events WHERE true";
 
 fn stored(row: &PgRow) -> sqlx::Result<StoredEvent> {
     let id = row.try_get("event_id")?;
@@ -22,13 +23,22 @@ fn stored(row: &PgRow) -> sqlx::Result<StoredEvent> {
         data: decrypt_raw_json(row, "data")?,
         created_at: row.time("created_at")?,
     };
-    Ok(StoredEvent { id, app_id: row.try_get::<Option<AppUuid>, _>("app_id")?, kind, object_id, event })
+    Ok(StoredEvent {
+        id,
+        app_id: row.try_get::<Option<AppUuid>, _>("app_id")?,
+        kind,
+        object_id,
+        event: super::with_author(row, event)?,
+    })
 }
 
 fn filtered(filter: &Filter) -> QueryBuilder<Postgres> {
     let mut query = QueryBuilder::new(SELECT);
     if let Some(id) = filter.app_id {
         query.push(" AND app_id = ").push_bind(id);
+    }
+    if let Some(ids) = &filter.visible_apps {
+        query.push(" AND app_id = ANY(").push_bind(ids.clone()).push(")");
     }
     if !filter.kinds.is_empty() {
         query.push(" AND object_type = ANY(").push_bind(filter.kinds.clone()).push(")");
@@ -76,7 +86,7 @@ pub(crate) async fn start_of_newest(
     let bounds = Bounds { since: Some(after), count: Some(count), before: None };
     let events = list(sql, filter, &bounds).await?;
     let short = i64::try_from(events.len()).is_ok_and(|length| length < count);
-    Ok(if short { after } else { events.last().map_or(after, |event| event.id - 1) })
+    Ok(if short { after } else { events.last().map_or(after, |event| event.object.id - 1) })
 }
 
 /// Limits a list of events.
@@ -88,7 +98,11 @@ pub(crate) struct Bounds {
 }
 
 /// Events, newest first.
-pub(crate) async fn list(sql: &mut PgConnection, filter: &Filter, bounds: &Bounds) -> sqlx::Result<Vec<Event>> {
+pub(crate) async fn list(
+    sql: &mut PgConnection,
+    filter: &Filter,
+    bounds: &Bounds,
+) -> sqlx::Result<Vec<WithAuthor<Event>>> {
     let mut query = filtered(filter);
     if let Some(id) = bounds.before {
         query.push(" AND event_id < ").push_bind(id);
@@ -103,7 +117,7 @@ pub(crate) async fn list(sql: &mut PgConnection, filter: &Filter, bounds: &Bound
     Ok(all(&query.build().fetch_all(sql).await?, stored)?.into_iter().map(|stored| stored.event).collect())
 }
 
-pub(crate) async fn get(sql: &mut PgConnection, id: i64) -> sqlx::Result<Option<Event>> {
+pub(crate) async fn get(sql: &mut PgConnection, id: i64) -> sqlx::Result<Option<WithAuthor<Event>>> {
     let mut query = filtered(&Filter::default());
     query.push(" AND event_id = ").push_bind(id);
     Ok(query.build().fetch_optional(sql).await?.as_ref().map(stored).transpose()?.map(|stored| stored.event))

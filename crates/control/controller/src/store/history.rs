@@ -11,6 +11,7 @@ use crate::error::Result;
 pub(crate) struct Missing {
     pub(crate) release_id: ReleaseUuid,
     pub(crate) deployment_id: Option<DeploymentUuid>,
+    pub(crate) author: String,
     pub(crate) has_served: bool,
 }
 
@@ -26,7 +27,14 @@ fn entry(row: &PgRow, serving: i32) -> sqlx::Result<HistoryEntry> {
         _ => ReleaseStatus::Created,
     };
     let (release_id, description) = (row.id("release_id")?, row.try_get("description")?);
-    Ok(HistoryEntry { number, release_id, description, status, created_at: row.time("created_at")? })
+    Ok(HistoryEntry {
+        number,
+        release_id,
+        description,
+        status,
+        author: row.or_default("author")?,
+        created_at: row.time("created_at")?,
+    })
 }
 
 /// Returns the entries of one release, or of all releases that still exist, newest first.
@@ -49,7 +57,7 @@ pub(crate) async fn list(
 /// one has served.
 pub(crate) async fn missing(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Missing>> {
     let rows = sqlx::query_as(
-        "SELECT r.release_id, d.deployment_id, r.release_id IS NOT DISTINCT FROM a.release_id
+        "SELECT r.release_id, d.deployment_id, coalesce(r.author, ''), r.release_id IS NOT DISTINCT FROM a.release_id
            OR EXISTS (SELECT FROM deployments WHERE app_id = $1 AND old_release_id = r.release_id)
            OR (d.deployment_id IS NULL
                AND EXISTS (SELECT FROM formations WHERE app_id = $1 AND release_id = r.release_id AND deleted_at IS NULL))
@@ -63,7 +71,12 @@ pub(crate) async fn missing(sql: &mut PgConnection, app_id: AppUuid) -> Result<V
     let rows = rows.bind(app_id).fetch_all(sql).await?;
     Ok(rows
         .into_iter()
-        .map(|(release_id, deployment_id, has_served)| Missing { release_id, deployment_id, has_served })
+        .map(|(release_id, deployment_id, author, has_served)| Missing {
+            release_id,
+            deployment_id,
+            author,
+            has_served,
+        })
         .collect())
 }
 
@@ -91,14 +104,15 @@ pub(crate) async fn insert(
     deployment: Option<DeploymentUuid>,
 ) -> Result<()> {
     let insert = sqlx::query(
-        "INSERT INTO release_history (app_id, number, release_id, description, deployment_id, has_served, has_failed, created_at)
-         VALUES ($1, $2, $3, $4, $5, $6, $7, coalesce($8, now()))",
+        "INSERT INTO release_history
+           (app_id, number, release_id, description, deployment_id, has_served, has_failed, created_at, author)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, coalesce($8, now()), $9)",
     );
     let has_served = matches!(entry.status, ReleaseStatus::Current | ReleaseStatus::Replaced);
     let insert =
         insert.bind(app_id).bind(entry.number).bind(ReleaseUuid::parse(&entry.release_id)?).bind(&entry.description);
     let insert = insert.bind(deployment).bind(has_served).bind(entry.status == ReleaseStatus::Failed);
-    insert.bind(entry.created_at.and_then(|time| time.0)).execute(sql).await?;
+    insert.bind(entry.created_at.and_then(|time| time.0)).bind(&entry.author).execute(sql).await?;
     Ok(())
 }
 

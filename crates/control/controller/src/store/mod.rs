@@ -1,15 +1,20 @@
 //! SQL queries, one file per kind of object. Validation belongs to the handlers.
 
+pub(crate) mod access;
+pub(crate) mod access_records;
 pub(crate) mod acme;
 pub(crate) mod app;
 pub(crate) mod artifact;
 pub(crate) mod attachment;
+pub(crate) mod audit;
 pub(crate) mod cluster;
 pub(crate) mod deployment;
 pub(crate) mod event;
 pub(crate) mod formation;
+pub(crate) mod grant;
 pub(crate) mod history;
 mod id;
+pub(crate) mod invitation;
 pub(crate) mod job;
 pub(crate) mod managed_certificate;
 pub(crate) mod release;
@@ -18,10 +23,16 @@ pub(crate) mod route;
 pub(crate) mod route_policy;
 pub(crate) mod schedule;
 pub(crate) mod sink;
+pub(crate) mod team;
+pub(crate) mod token;
+pub(crate) mod user;
 pub(crate) mod volume;
 pub(crate) mod volume_mount;
 
+use std::str::FromStr;
+
 use chrono::{DateTime, Utc};
+use flynn_types::access::{UnknownName, WithAuthor};
 use flynn_types::time::GoTime;
 use serde::de::DeserializeOwned;
 use sqlx::postgres::PgRow;
@@ -39,6 +50,7 @@ pub(crate) trait Columns {
     fn time(&self, column: &str) -> sqlx::Result<Option<GoTime>>;
     /// Returns the default for SQL NULL and for JSON `null`.
     fn json<T: DeserializeOwned + Default>(&self, column: &str) -> sqlx::Result<T>;
+    fn parsed<T: FromStr<Err = UnknownName>>(&self, column: &str) -> sqlx::Result<T>;
     /// The default for NULL.
     fn or_default<'r, T>(&'r self, column: &str) -> sqlx::Result<T>
     where
@@ -46,6 +58,10 @@ pub(crate) trait Columns {
 }
 
 impl Columns for PgRow {
+    fn parsed<T: FromStr<Err = UnknownName>>(&self, column: &str) -> sqlx::Result<T> {
+        self.try_get::<&str, _>(column)?.parse().map_err(|err: UnknownName| sqlx::Error::Decode(err.into()))
+    }
+
     fn id(&self, column: &str) -> sqlx::Result<String> {
         Ok(self.try_get::<Uuid, _>(column)?.to_string())
     }
@@ -73,4 +89,9 @@ impl Columns for PgRow {
 /// All rows as objects.
 pub(crate) fn all<T>(rows: &[PgRow], object: impl Fn(&PgRow) -> sqlx::Result<T>) -> sqlx::Result<Vec<T>> {
     rows.iter().map(object).collect()
+}
+
+/// Adds the column `author` to the object of a row.
+fn with_author<T>(row: &PgRow, object: T) -> sqlx::Result<WithAuthor<T>> {
+    Ok(WithAuthor { object, author: row.or_default("author")? })
 }

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_catalogue::Catalogue;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::Release;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 
 use super::{AppUuid, ArtifactUuid, Columns as _, ReleaseUuid, all};
+use crate::audit;
 use crate::error::{Error, Result};
 
 /// A release with the ids of its artifacts, in their order.
@@ -59,13 +61,13 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Release>> {
 }
 
 /// Returns an app's own releases, and those that it has a formation for.
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Release>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<WithAuthor<Release>>> {
     let rows = sqlx::query(select!(
         "deleted_at IS NULL AND (app_id = $1 OR release_id IN
             (SELECT release_id FROM formations f WHERE f.app_id = $1 AND f.deleted_at IS NULL))
          ORDER BY created_at DESC, release_id"
     ));
-    Ok(all(&rows.bind(app_id).fetch_all(sql).await?, release)?)
+    Ok(all(&rows.bind(app_id).fetch_all(sql).await?, |row| super::with_author(row, release(row)?))?)
 }
 
 /// Whether a release is an app's own, or one that it runs.
@@ -85,11 +87,12 @@ pub(crate) async fn insert(
     new: &Release,
     artifacts: &[ArtifactUuid],
 ) -> Result<()> {
-    let insert =
-        sqlx::query("INSERT INTO releases (release_id, app_id, env, meta, processes) VALUES ($1, $2, $3, $4, $5)");
+    let insert = sqlx::query(
+        "INSERT INTO releases (release_id, app_id, env, meta, processes, author) VALUES ($1, $2, $3, $4, $5, $6)",
+    );
     let insert = insert.bind(id).bind(app_id).bind(encrypt_json("env", &new.env)).bind(Json(&new.meta));
     let insert = insert.bind(encrypt_json("processes", &new.processes));
-    insert.execute(&mut *sql).await?;
+    insert.bind(audit::author()).execute(&mut *sql).await?;
     let link = sqlx::query(
         "INSERT INTO release_artifacts (release_id, artifact_id, index)
          SELECT $1, id, position - 1 FROM unnest($2::uuid[]) WITH ORDINALITY list (id, position)",

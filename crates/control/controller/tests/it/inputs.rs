@@ -102,7 +102,7 @@ fn variants(schema: &Value, path: &str) -> Vec<(Value, Expectation, String)> {
 }
 
 /// Starts a provider that accepts every request.
-async fn provider() -> (String, AbortOnDropHandle<()>) {
+pub(crate) async fn provider() -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let make = || async { axum::Json(json!({ "id": uuid::Uuid::new_v4(), "env": {} })) };
@@ -132,6 +132,18 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
     let volume: Volume = Volume { id: fresh(), host_id: "h1".into(), ..Volume::default() };
     let process = json!({ "args": ["a"] });
     let list = [
+        ("put", "/teams/{team}/quota", "/teams/default/quota".into(), json!({})),
+        (
+            "put",
+            "/teams/{team}/members/{email}",
+            "/teams/default/members/a@example.com".into(),
+            json!({ "role": "admin" }),
+        ),
+        ("post", "/apps/{app}/access", "/apps/shop/access".into(), json!({})),
+        ("put", "/apps/{app}/access/{email}", "/apps/shop/access/a@example.com".into(), json!({ "role": "admin" })),
+        ("post", "/invitations", "/invitations".into(), json!({ "email": "a@example.com" })),
+        ("post", "/tokens", "/tokens".into(), json!({ "name": "ci" })),
+        ("post", "/access-records/{table}", "/access-records/teams".into(), json!({ "rows": [] })),
         ("post", "/apps", "/apps".to_owned(), json!({})),
         ("post", "/apps/{app}", "/apps/shop".into(), json!({})),
         ("post", "/apps/{app}/meta", "/apps/shop/meta".into(), json!({})),
@@ -299,7 +311,9 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 16] = [
+const BODILESS: [&str; 18] = [
+    "/teams/{team}",
+    "/users/{email}/admin",
     "/apps/{app}/jobs/{job}/exec",
     "/apps/{app}/jobs/{job}/restart",
     "/apps/{app}/releases/{id}/failure",

@@ -17,6 +17,7 @@ mod inputs;
 mod jobs;
 mod migrations;
 mod names;
+mod people;
 mod releases;
 mod resources;
 mod routes;

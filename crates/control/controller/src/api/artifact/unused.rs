@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{Query, State};
 use flynn_database::tasks::{Start, Task};
 use flynn_types::image::Artifact;
 use serde::Deserialize;
 
+use crate::auth::Authorized;
 use crate::database::Change;
 use crate::error::Result;
 use crate::state::ApiState;
@@ -44,11 +45,11 @@ pub(super) struct Options {
 /// Deletes the artifacts that only an app's builds needed (`flynn_types::image::artifact_meta::BUILDS_OF`).
 pub(super) async fn delete_build_artifacts(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    Authorized(app): Authorized,
     Query(options): Query<Options>,
 ) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let except = if options.except.is_empty() { None } else { Some(ArtifactUuid::parse(&options.except)?) };
     let deleted = store::artifact::delete_build_artifacts(change.sql(), app.uuid()?, except).await?;
     let files = unused_files(&mut change, &deleted).await?;

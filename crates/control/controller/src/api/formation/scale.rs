@@ -4,9 +4,11 @@ use flynn_types::controller::{
     App, EventType, Formation, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };
 
+use crate::auth::Caller;
 use crate::config::Config;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, invalid};
+use crate::quota::{self, Demand};
 use crate::store::{self, HasUuid as _};
 
 /// The requested changes; `None` keeps the current value.
@@ -50,6 +52,22 @@ pub(super) fn check(config: &Config, update: &FormationUpdate, release: &Release
         }
     }
     Ok(())
+}
+
+/// Fails if the app's team has no room for the jobs that the update adds.
+pub(super) async fn check_quota(
+    change: &mut Change,
+    caller: &Caller,
+    app: &App,
+    release: &Release,
+    update: &FormationUpdate,
+) -> Result<()> {
+    let Some(requested) = update.processes.clone().filter(|_| caller.is_bound_by_teams()) else { return Ok(()) };
+    let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
+    let old = stored.filter(|stored| !stored.deleted).map(|stored| stored.formation.processes).unwrap_or_default();
+    let new = old.clone().into_iter().chain(requested).collect();
+    quota::check(change.sql(), app, Demand::of_formation(release, &new).beyond(Demand::of_formation(release, &old)))
+        .await
 }
 
 /// Cancels older requests, records the new one, and changes the formation, merging it with what is there.

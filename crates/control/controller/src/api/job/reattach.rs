@@ -12,6 +12,7 @@ use flynn_types::host::{AttachRequest, resumable};
 
 use super::{host_error, host_of};
 use crate::api::attach;
+use crate::auth::{Authorized, Revocation};
 use crate::error::{Error, Result, invalid};
 use crate::state::ApiState;
 use crate::store::{self, JobUuid};
@@ -22,7 +23,9 @@ const REATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reattaches by the job id from the first response. Client and job negotiate where to resume.
 pub(super) async fn reattach(
     State(api): State<ApiState>,
-    Path((app, id)): Path<(String, String)>,
+    revocation: Revocation,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
     mut request: Request,
 ) -> Result<Response> {
     let protocols = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok());
@@ -32,12 +35,11 @@ pub(super) async fn reattach(
     let upgrade = hyper::upgrade::on(&mut request);
     // The upgraded connection starts after the body, so the body has to be read.
     let _ = axum::body::to_bytes(request.into_body(), 1 << 10).await;
-    let app = store::app::get(&mut *api.sql().await?, &app).await?;
     let Some(host) = host_of(&api, &app, &id).await? else { return Err(missing_host_error(&api, &app, &id).await?) };
     let request = AttachRequest { job_id: id.clone(), ..AttachRequest::default() };
     let (sender, mut receiver) = host.client.attach_for_client(&request).await.map_err(host_error)?;
     match tokio::time::timeout(REATTACH_TIMEOUT, receiver.attached()).await {
-        Ok(Ok(())) => Ok(attach::upgrade_and_relay(&api, &id, (sender, receiver), upgrade)),
+        Ok(Ok(())) => Ok(attach::upgrade_and_relay(&api, revocation, &id, (sender, receiver), upgrade)),
         Ok(Err(AttachError::Refused(reason))) => Err(ApiError::object_not_found(reason).into()),
         Ok(Err(err)) => Err(ApiError::unavailable(err.to_string()).into()),
         Err(_) => Err(ApiError::unavailable("the host does not find the job yet").into()),

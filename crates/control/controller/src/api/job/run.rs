@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{FromRequest as _, Path, Request, State};
+use axum::extract::{FromRequest as _, Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use flynn_host_client::{AttachError, AttachReceiver, Client};
 use flynn_tasks::Backoff;
+use flynn_types::access::Action;
 use flynn_types::controller::{
     App, Job, NewJob, ProcessType, Release, SHARES_VOLUMES, SYSTEM_PARTITION, Volume, number_job,
 };
@@ -25,10 +26,11 @@ use super::{container, host_error};
 use crate::api::attach::{self, Connection};
 use crate::api::release;
 use crate::app_data::AppData;
-use crate::auth::Identity;
+use crate::auth::{Authorized, Caller, Revocation};
 use crate::error::{Error, Result, forbidden, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
+use crate::quota::{self, Demand};
 use crate::scheduler;
 use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid, HasUuid as _, ReleaseUuid};
@@ -41,7 +43,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(600);
 const VOLUME_PROVIDER: &str = "default";
 
 /// How a client is connected to a job's input and output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum AttachMode {
     Detached,
     /// Attached until the connection closes.
@@ -76,23 +78,34 @@ pub(crate) struct JobPlan {
 
 pub(super) async fn run(
     State(api): State<ApiState>,
-    Path(app): Path<String>,
+    caller: Caller,
+    revocation: Revocation,
+    Authorized(app): Authorized,
     mut request: Request,
 ) -> Result<Response> {
-    let mode = AttachMode::of(&request);
+    let mut mode = AttachMode::of(&request);
     let upgrade = (mode != AttachMode::Detached).then(|| hyper::upgrade::on(&mut request));
-    let is_admin = request.extensions().get::<Identity>().is_some_and(Identity::is_admin);
-    let Input(new) = Input::<NewJob>::from_request(request, &()).await?;
-    if !new.profiles.is_empty() && !is_admin {
+    let Input(mut new) = Input::<NewJob>::from_request(request, &()).await?;
+
+    let mut sql = api.sql().await?;
+    if !caller.may(Action::Run, &store::access::get(&mut sql, app.uuid()?).await?) {
+        new = super::transfer::confine(&mut sql, &caller, &app, &new).await?;
+        // The caller could not attach to a job of the blob store again.
+        mode = mode.min(AttachMode::Plain);
+    }
+    drop(sql);
+    if !new.profiles.is_empty() && !caller.is_admin() {
         return Err(forbidden("giving a job host devices requires a cluster key"));
     }
-    let plan = plan(&api, &app, new).await?;
-    if !is_admin {
-        plan.check_stays_within_app(&api).await?;
+
+    let mut plan = plan(&api, &app.id, new).await?;
+    if !caller.is_admin() {
+        plan.check_stays_within_app(&api, &caller).await?;
+        plan.check_quota(&api).await?;
     }
     let (job, connection) = plan.start_anywhere(&api, mode).await?;
     Ok(match connection.zip(upgrade) {
-        Some((connection, upgrade)) => attach::upgrade_and_relay(&api, &job.id, connection, upgrade),
+        Some((connection, upgrade)) => attach::upgrade_and_relay(&api, revocation, &job.id, connection, upgrade),
         None => Json(job).into_response(),
     })
 }
@@ -171,7 +184,15 @@ impl JobPlan {
             resources,
             ..NewJob::default()
         };
-        plan(api, app, new).await
+        let mut plan = plan(api, app, new).await?;
+        plan.check_quota(api).await?;
+        Ok(plan)
+    }
+
+    async fn check_quota(&mut self, api: &ApiState) -> Result<()> {
+        let demand = Demand::of_job(&self.new.resources);
+        self.new.meta.insert(quota::MEMORY_META.to_owned(), demand.memory_bytes.to_string());
+        quota::check(&mut *api.sql().await?, &self.app, demand).await
     }
 
     /// Returns the hosts to try, the best one first.
@@ -198,10 +219,13 @@ impl JobPlan {
         job
     }
 
-    /// Refuses what would take a token for one app beyond it: another app's code, or the treatment of a platform job.
-    async fn check_stays_within_app(&self, api: &ApiState) -> Result<()> {
-        let is_own = store::release::belongs_to(&mut *api.sql().await?, self.release.uuid()?, self.app.uuid()?).await?;
-        if !is_own || self.new.artifact_ids.iter().any(|id| !self.release.artifact_ids.contains(id)) {
+    /// Refuses what would take a caller beyond their app: another app's code, or the treatment of a platform job.
+    async fn check_stays_within_app(&self, api: &ApiState, caller: &Caller) -> Result<()> {
+        let sql = &mut *api.sql().await?;
+        let is_own = store::release::belongs_to(sql, self.release.uuid()?, self.app.uuid()?).await?;
+        let owner = store::access::get(sql, store::AppUuid::parse(&self.release.app_id)?).await?.app;
+        let is_tool = caller.is_revocable() && owner.is_system() && release::TOOL_APPS.contains(&&*owner.name);
+        if !(is_own || is_tool) || self.new.artifact_ids.iter().any(|id| !self.release.artifact_ids.contains(id)) {
             return Err(forbidden("running another app's release or image requires a cluster key"));
         }
         if self.new.partition == SYSTEM_PARTITION || self.new.meta.contains_key(metadata::TYPE) {

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use flynn_types::access::Action;
 use flynn_types::controller::{Job, JobState, JobUsage};
 use flynn_types::host::exec::PROTOCOL;
 use futures_util::StreamExt as _;
@@ -13,7 +14,7 @@ use hyper_util::rt::TokioIo;
 
 use super::{find, host_error};
 use crate::api::endpoints::Endpoints;
-use crate::auth::Identity;
+use crate::auth::{Authorized, Caller, Permission, Revocation};
 use crate::error::{Result, forbidden, invalid};
 use crate::hosts::{self, Host};
 use crate::scheduler;
@@ -27,14 +28,28 @@ const MAX_CONCURRENT_SAMPLES: usize = 100;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .post("/apps/{app}/jobs/{job}/restart", "Replace a job; repeat the request until it has stopped", restart)
-        .post("/apps/{app}/jobs/{job}/exec", "Run a command in a job, with Upgrade: flynn-exec/0", exec)
-        .get("/apps/{app}/usage", "CPU and memory of an app's running jobs", usage)
+        .post(
+            "/apps/{app}/jobs/{job}/restart",
+            Permission::App(Action::Operate),
+            "Replace a job; repeat the request until it has stopped",
+            restart,
+        )
+        .post(
+            "/apps/{app}/jobs/{job}/exec",
+            Permission::App(Action::Run),
+            "Run a command in a job, with Upgrade: flynn-exec/0",
+            exec,
+        )
+        .get("/apps/{app}/usage", Permission::App(Action::Read), "CPU and memory of an app's running jobs", usage)
 }
 
-async fn restart(State(api): State<ApiState>, Path((app, job)): Path<(String, String)>) -> Result<()> {
+async fn restart(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, job)): Path<(String, String)>,
+) -> Result<()> {
     let job = find(&api, &app, &job).await?;
-    if store::app::get(&mut *api.sql().await?, &app).await?.is_system() {
+    if app.is_system() {
         return Err(invalid("", "the jobs of a system app restart in an order of their own: restart the whole app"));
     }
     scheduler::restart(&api, &job.uuid).await
@@ -42,12 +57,14 @@ async fn restart(State(api): State<ApiState>, Path((app, job)): Path<(String, St
 
 async fn exec(
     State(api): State<ApiState>,
-    Path((app, job)): Path<(String, String)>,
+    caller: Caller,
+    revocation: Revocation,
+    Authorized(app): Authorized,
+    Path((_, job)): Path<(String, String)>,
     mut request: Request,
 ) -> Result<Response> {
     let job = find(&api, &app, &job).await?;
-    let is_admin = request.extensions().get::<Identity>().is_some_and(Identity::is_admin);
-    if !is_admin && !is_ordinary(&api, &job).await? {
+    if !caller.is_admin() && !is_ordinary(&api, &job).await? {
         return Err(forbidden("entering a build, a one-off job or a system app requires a cluster key"));
     }
     if !matches!(job.state, Some(JobState::Starting | JobState::Up)) {
@@ -58,11 +75,11 @@ async fn exec(
     // The upgraded connection starts after the body, so the body has to be read.
     let _ = axum::body::to_bytes(request.into_body(), 1 << 10).await;
     let mut host = hosts::find(&api, &job.host_id).await?.client.exec(&job.id).await.map_err(host_error)?;
-    api.tasks.spawn(api.shutdown.clone().run_until_cancelled_owned(async move {
+    api.tasks.spawn(api.shutdown.clone().run_until_cancelled_owned(revocation.guard(async move {
         if let Ok(client) = upgrade.await {
             let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut host).await; // either side may hang up
         }
-    }));
+    })));
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, PROTOCOL)])
         .into_response())
 }
@@ -76,9 +93,8 @@ async fn is_ordinary(api: &ApiState, job: &Job) -> Result<bool> {
     Ok(!app.is_system() && is_scaled && job.name().is_some())
 }
 
-async fn usage(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<JobUsage>>> {
+async fn usage(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<JobUsage>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let mut jobs = store::job::of_app(&mut sql, app.uuid()?).await?;
     drop(sql);
     jobs.retain(|job| matches!(job.state, Some(JobState::Starting | JobState::Up)));

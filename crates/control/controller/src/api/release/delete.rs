@@ -6,14 +6,19 @@ use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
 
 use crate::api::artifact::unused_files;
 use crate::api::formation::scale_to_zero;
+use crate::auth::Authorized;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::state::ApiState;
 use crate::store::{self, AppUuid, HasUuid as _, ReleaseUuid};
 
-pub(super) async fn delete(State(api): State<ApiState>, Path((app, release)): Path<(String, String)>) -> Result<()> {
+pub(super) async fn delete(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, release)): Path<(String, String)>,
+) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::lock(change.sql(), &app).await?;
+    let app = store::app::lock(change.sql(), &app.id).await?;
     let release_id = ReleaseUuid::parse(&release)?;
     let release = store::release::get(change.sql(), release_id).await?;
     if !store::release::belongs_to(change.sql(), release_id, app.uuid()?).await? {

@@ -7,6 +7,7 @@ use sqlx::PgConnection;
 
 use crate::error::{Result, invalid};
 use crate::store;
+use crate::store::HasUuid as _;
 
 /// Returns the services that `current` lacks, each with a process type that declares it.
 pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTreeMap<&'a str, &'a str> {
@@ -33,6 +34,20 @@ pub(super) async fn check(sql: &mut PgConnection, app: &App, services: &BTreeMap
             all_owners.get(*service).filter(|owners| !owners.contains(&app.name)).and_then(|it| it.first())
         {
             let reason = format!("names the service {service}, which belongs to the app {owner}: choose another name");
+            return Err(invalid(&format!("processes.{kind}.ports"), reason));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the services would receive the requests for another team's app, or for a protected one.
+pub(super) async fn check_routes(sql: &mut PgConnection, app: &App, services: &BTreeMap<&str, &str>) -> Result<()> {
+    for (service, kind) in services.iter().filter(|_| !app.is_system()) {
+        let own = store::access::get(sql, app.uuid()?).await?;
+        let owners = store::access::of_service(sql, service).await?;
+        let is_foreign = owners.iter().any(|owner| owner.team != own.team || owner.is_protected);
+        if is_foreign && owners.iter().all(|owner| owner.id != own.id) {
+            let reason = format!("names the service {service}, to which another app has a route: choose another name");
             return Err(invalid(&format!("processes.{kind}.ports"), reason));
         }
     }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use flynn_http::{Client, ClientError};
+use flynn_types::access::Action;
+use flynn_types::controller::App;
 use flynn_types::controller::{EventType, Provider, Resource, ResourceReq};
 use flynn_types::error::ApiError;
 use http::Method;
@@ -17,8 +19,11 @@ use uuid::Uuid;
 use super::{AttachOptions, apps, config, emit, store as store_resource};
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::attachments;
+use crate::auth::Caller;
+use crate::database::Change;
 use crate::error::{Error, Result};
 use crate::input::Input;
+use crate::quota::{self, Demand};
 use crate::state::ApiState;
 use crate::store;
 
@@ -53,26 +58,35 @@ pub(super) fn provider_error(provider: &Provider, error: &ClientError) -> Error 
 
 pub(super) async fn provision(
     State(api): State<ApiState>,
+    caller: Caller,
     Path(provider): Path<String>,
     Query(AttachOptions { name, .. }): Query<AttachOptions>,
-    Input(request): Input<ResourceReq>,
+    Input(mut request): Input<ResourceReq>,
 ) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
     // Validates first, to avoid provisioning a resource that would have to be removed again.
-    for app in apps(&mut change, &request.apps).await?.iter().filter(|_| !name.is_empty()) {
-        attachments::check_name(&name, &attachments::settle(change.sql(), app).await?)?;
+    let mut owners = Vec::new();
+    for app in apps(&mut change, &request.apps).await? {
+        owners.push(caller.require(change.sql(), Action::Deploy, &app.id).await?);
+        if !name.is_empty() {
+            attachments::check_name(&name, &attachments::settle(change.sql(), &app).await?)?;
+        }
     }
+    super::check_one_team(&caller, &owners)?;
+    request.apps = owners.iter().map(|owner| owner.app.id.clone()).collect();
+    check_quota(&mut change, &caller, owners.first().map(|owner| &owner.app)).await?;
     drop(change);
     let task_api = api.clone();
     // Continues if the client disconnects: a provisioned resource must be recorded or removed.
-    api.run_to_completion(async move { provision_and_record(&task_api, provider, request, &name).await })
+    api.run_to_completion(async move { provision_and_record(&task_api, &caller, provider, request, &name).await })
         .await
         .map(Json)
 }
 
 async fn provision_and_record(
     api: &ApiState,
+    caller: &Caller,
     provider: Provider,
     request: ResourceReq,
     name: &str,
@@ -81,7 +95,7 @@ async fn provision_and_record(
     let provisioned = provisioned.map_err(|err| provider_error(&provider, &err))?;
     let resource =
         Resource { external_id: provisioned.id, env: provisioned.env.unwrap_or_default(), ..Resource::default() };
-    match record(api, &provider, &resource, &request.apps, name).await {
+    match record(api, caller, &provider, &resource, &request.apps, name).await {
         Ok(stored) => Ok(stored),
         Err(err) => {
             warn!(%err, provider = provider.name, "cannot record a provisioned resource: removing it");
@@ -95,6 +109,7 @@ async fn provision_and_record(
 
 async fn record(
     api: &ApiState,
+    caller: &Caller,
     provider: &Provider,
     resource: &Resource,
     references: &[String],
@@ -102,9 +117,17 @@ async fn record(
 ) -> Result<Resource> {
     let mut change = api.change().await?;
     let apps = apps(&mut change, references).await?;
+    check_quota(&mut change, caller, apps.first()).await?;
     let stored = store_resource(&mut change, Uuid::new_v4(), provider, resource, &apps, name).await?;
     change.commit().await?;
     Ok(stored)
+}
+
+async fn check_quota(change: &mut Change, caller: &Caller, app: Option<&App>) -> Result<()> {
+    match app {
+        Some(app) if caller.is_bound_by_teams() => quota::check(change.sql(), app, Demand::DATABASE).await,
+        _ => Ok(()),
+    }
 }
 
 /// Succeeds if the resource no longer exists.

@@ -8,6 +8,7 @@ use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use http::Method;
 
 use super::provision::{client, id_query, provider_error};
+use crate::auth::Authorized;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::state::ApiState;
@@ -18,10 +19,10 @@ const MIN_LIMIT_BYTES: u64 = 1 << 20;
 
 pub(super) async fn read(
     State(api): State<ApiState>,
-    Path((app, id)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
 ) -> Result<Json<DatabaseUsage>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let resource = store::resource::get(&mut sql, store::parse_uuid(&id)?).await?;
     let provider = store::resource::get_provider(&mut sql, &resource.provider_id).await?;
     drop(sql);
@@ -33,7 +34,6 @@ pub(super) async fn read(
     usage.map(Json).map_err(|err| explain(&provider, &err))
 }
 
-/// This endpoint is not below `/apps`, so the token of an app cannot raise that app's limits.
 pub(super) async fn set_limits(
     State(api): State<ApiState>,
     Path((provider, id)): Path<(String, String)>,

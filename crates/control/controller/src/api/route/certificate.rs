@@ -10,7 +10,10 @@ use crate::error::{Result, invalid};
 
 /// Chain and key in PEM, trimmed and checked to belong together.
 pub(super) fn pair(route: &Route) -> Result<Option<(String, String)>> {
-    let Some((cert, key)) = route.key_pair() else { return Ok(None) };
+    // A client that sends back a route as it was shown keeps the certificate.
+    let Some((cert, key)) = route.key_pair().filter(|(_, key)| *key != flynn_types::access::HIDDEN) else {
+        return Ok(None);
+    };
     let trim = |text: &str| text.trim_matches([' ', '\n', '\r']).to_owned();
     let cert = trim(cert);
     let key = trim(key);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use flynn_types::access::Action;
 use flynn_types::controller::{App, EventType};
 use flynn_types::router::{Route, RouteKind, RoutePolicy};
 use ipnet::IpNet;
@@ -12,6 +13,7 @@ use url::Url;
 
 use super::{event, find, insert, parent_ref};
 use crate::api::endpoints::Endpoints;
+use crate::auth::{Authorized, Caller, Permission};
 use crate::database::Change;
 use crate::error::{Result, invalid};
 use crate::input::{Input, RawBody, RouteWithPolicy};
@@ -23,11 +25,31 @@ const MAX_ENTRIES: usize = 1000;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/route-policies", "Policies of all routes, or of one (?route=), by route id", list_all)
-        .get("/apps/{app}/route-policies", "Policies of an app's routes, by route id", list)
-        .post("/apps/{app}/route-policies", "Create a route together with its policy", create)
+        .get(
+            "/route-policies",
+            Permission::Cluster,
+            "Policies of all routes, or of one (?route=), by route id",
+            list_all,
+        )
+        .get(
+            "/apps/{app}/route-policies",
+            Permission::App(Action::Read),
+            "Policies of an app's routes, by route id",
+            list,
+        )
+        .post(
+            "/apps/{app}/route-policies",
+            Permission::App(Action::Deploy),
+            "Create a route together with its policy",
+            create,
+        )
         .request::<RouteWithPolicy>()
-        .put("/apps/{app}/route-policies/{id}", "Replace the policy of a route", replace)
+        .put(
+            "/apps/{app}/route-policies/{id}",
+            Permission::App(Action::Deploy),
+            "Replace the policy of a route",
+            replace,
+        )
         .request::<RoutePolicy>()
 }
 
@@ -39,19 +61,22 @@ async fn list_all(
     Ok(Json(store::route_policy::list(&mut *api.sql().await?, None, route).await?))
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Policies>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Policies>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::route_policy::list(&mut sql, Some(&parent_ref(&app)), None).await?))
 }
 
-async fn create(State(api): State<ApiState>, Path(app): Path<String>, body: RawBody) -> Result<Json<Route>> {
+async fn create(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Authorized(app): Authorized,
+    body: RawBody,
+) -> Result<Json<Route>> {
     let RouteWithPolicy { route, policy } = body.decode()?;
     let drains = body.fields.get("route").and_then(|route| route["drain_backends"].as_bool());
 
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
-    let created = insert(&api, &mut change, &app, route, drains).await?;
+    let created = insert(&api, &mut change, Some(&caller), &app, route, drains).await?;
     set(&mut change, &app, &created, policy).await?;
     change.commit().await?;
     Ok(Json(created))
@@ -59,11 +84,11 @@ async fn create(State(api): State<ApiState>, Path(app): Path<String>, body: RawB
 
 async fn replace(
     State(api): State<ApiState>,
-    Path((app, id)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
     Input(policy): Input<RoutePolicy>,
 ) -> Result<()> {
     let mut change = api.change().await?;
-    let app = store::app::get(change.sql(), &app).await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), &app, "http", &id).await?;
     set(&mut change, &app, &route, policy).await?;

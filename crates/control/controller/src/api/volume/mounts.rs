@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use flynn_types::access::Action;
 use flynn_types::controller::{VolumeMount, volume_meta};
 use flynn_types::error::ApiError;
 
 use crate::api::endpoints::Endpoints;
 use crate::api::job::host_error;
 use crate::api::release::current_of;
+use crate::auth::{Authorized, Permission};
 use crate::error::{Result, invalid};
 use crate::hosts;
 use crate::input::Input;
@@ -21,23 +23,36 @@ const SIZES: std::ops::RangeInclusive<i64> = (16 << 20)..=(15 << 40);
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/apps/{app}/volume-mounts", "Paths at which an app has volumes in every release", list)
-        .put("/apps/{app}/volume-mounts", "Add such a path, or resize its volumes", put)
+        .get(
+            "/apps/{app}/volume-mounts",
+            Permission::App(Action::Read),
+            "Paths at which an app has volumes in every release",
+            list,
+        )
+        .put(
+            "/apps/{app}/volume-mounts",
+            Permission::App(Action::Deploy),
+            "Add such a path, or resize its volumes",
+            put,
+        )
         .request::<VolumeMount>()
-        .delete("/apps/{app}/volume-mounts/{type}", "Remove such a path (?path=); the volumes stay", delete)
+        .delete(
+            "/apps/{app}/volume-mounts/{type}",
+            Permission::App(Action::Deploy),
+            "Remove such a path (?path=); the volumes stay",
+            delete,
+        )
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<VolumeMount>>> {
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<VolumeMount>>> {
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let mounts = store::volume_mount::of_apps(&mut sql, &[app.uuid()?]).await?;
     Ok(Json(mounts.into_iter().map(|(_, mount)| mount).collect()))
 }
 
-async fn put(State(api): State<ApiState>, Path(app): Path<String>, Input(mount): Input<VolumeMount>) -> Result<()> {
+async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mount): Input<VolumeMount>) -> Result<()> {
     check(&mount)?;
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     let mut volumes = super::managed(&mut sql, &app).await?;
     let release = current_of(&mut sql, &app).await?.unwrap_or_default();
     if release.processes.get(&mount.job_type).is_some_and(|process| process.omni) {
@@ -81,11 +96,11 @@ fn check(mount: &VolumeMount) -> Result<()> {
 
 async fn delete(
     State(api): State<ApiState>,
-    Path((app, job_type)): Path<(String, String)>,
+    Authorized(app): Authorized,
+    Path((_, job_type)): Path<(String, String)>,
     Query(parameters): Query<BTreeMap<String, String>>,
 ) -> Result<()> {
     let path = parameters.get("path").ok_or_else(|| invalid("path", "must be given"))?;
     let mut sql = api.sql().await?;
-    let app = store::app::get(&mut sql, &app).await?;
     store::volume_mount::delete(&mut sql, app.uuid()?, &job_type, path).await
 }

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
+use flynn_types::access::Action;
 use flynn_types::controller::{App, DETACHED, Volume, VolumeSnapshot, volume_meta};
 use flynn_types::error::ApiError;
 use flynn_types::host::{PullCoordinate, VolumeInfo};
@@ -13,6 +14,7 @@ use uuid::Uuid;
 use super::{event, find, managed};
 use crate::api::endpoints::Endpoints;
 use crate::api::job::host_error;
+use crate::auth::{Authorized, Permission};
 use crate::error::{Result, invalid};
 use crate::hosts;
 use crate::state::ApiState;
@@ -25,10 +27,25 @@ type Reference = Path<(String, String)>;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/apps/{app}/snapshots", "Snapshots of an app's volumes, oldest first", list)
-        .post("/apps/{app}/volumes/{id}/snapshots", "Take a snapshot", create)
-        .post("/apps/{app}/snapshots/{id}/copy", "Create a detached volume from a snapshot", copy)
-        .delete("/apps/{app}/volumes/{id}", "Delete a snapshot, or a volume with its snapshots", delete)
+        .get(
+            "/apps/{app}/snapshots",
+            Permission::App(Action::Read),
+            "Snapshots of an app's volumes, oldest first",
+            list,
+        )
+        .post("/apps/{app}/volumes/{id}/snapshots", Permission::App(Action::Deploy), "Take a snapshot", create)
+        .post(
+            "/apps/{app}/snapshots/{id}/copy",
+            Permission::App(Action::Deploy),
+            "Create a detached volume from a snapshot",
+            copy,
+        )
+        .delete(
+            "/apps/{app}/volumes/{id}",
+            Permission::App(Action::Deploy),
+            "Delete a snapshot, or a volume with its snapshots",
+            delete,
+        )
 }
 
 /// An app's volumes, and their snapshots on the hosts that are up.
@@ -39,9 +56,9 @@ struct Storage {
 }
 
 impl Storage {
-    async fn of(api: &ApiState, app: &str) -> Result<Self> {
+    async fn of(api: &ApiState, app: App) -> Result<Self> {
         let mut sql = api.sql().await?;
-        let app = store::app::get(&mut sql, app).await?;
+
         let volumes = managed(&mut sql, &app).await?;
         drop(sql);
 
@@ -67,12 +84,16 @@ fn snapshot(source: &Volume, info: VolumeInfo) -> VolumeSnapshot {
     }
 }
 
-async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<VolumeSnapshot>>> {
-    Ok(Json(Storage::of(&api, &app).await?.snapshots))
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<VolumeSnapshot>>> {
+    Ok(Json(Storage::of(&api, app).await?.snapshots))
 }
 
-async fn create(State(api): State<ApiState>, Path((app, id)): Reference) -> Result<Json<VolumeSnapshot>> {
-    let storage = Storage::of(&api, &app).await?;
+async fn create(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Reference,
+) -> Result<Json<VolumeSnapshot>> {
+    let storage = Storage::of(&api, app).await?;
     let volume = find(&storage.volumes, &id)?;
     if storage.snapshots.iter().filter(|snapshot| snapshot.volume_id == id).count() >= MAX_SNAPSHOTS {
         return Err(invalid("", format!("a volume may have {MAX_SNAPSHOTS} snapshots: delete one first")));
@@ -81,8 +102,12 @@ async fn create(State(api): State<ApiState>, Path((app, id)): Reference) -> Resu
     Ok(Json(snapshot(volume, host.client.snapshot_volume(&id).await.map_err(host_error)?)))
 }
 
-async fn copy(State(api): State<ApiState>, Path((app, id)): Reference) -> Result<Json<Volume>> {
-    let Storage { app, volumes, snapshots } = Storage::of(&api, &app).await?;
+async fn copy(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Reference,
+) -> Result<Json<Volume>> {
+    let Storage { app, volumes, snapshots } = Storage::of(&api, app).await?;
     let snapshot = snapshots.into_iter().find(|snapshot| snapshot.id == id);
     let snapshot = snapshot.ok_or_else(|| ApiError::object_not_found(format!("the app has no snapshot {id}")))?;
     let source = find(&volumes, &snapshot.volume_id)?;
@@ -126,8 +151,8 @@ async fn create_from(host: &HostClient, info: &VolumeInfo, from: &PullCoordinate
     }
 }
 
-async fn delete(State(api): State<ApiState>, Path((app, id)): Reference) -> Result<()> {
-    let storage = Storage::of(&api, &app).await?;
+async fn delete(State(api): State<ApiState>, Authorized(app): Authorized, Path((_, id)): Reference) -> Result<()> {
+    let storage = Storage::of(&api, app).await?;
     if let Some(snapshot) = storage.snapshots.iter().find(|snapshot| snapshot.id == id) {
         return hosts::find(&api, &snapshot.host_id).await?.client.destroy_volume(&id).await.map_err(host_error);
     }

@@ -1,4 +1,4 @@
-//! The audit log: one line for each request, with its caller.
+//! `AUDIT_LOG`: one line in the controller's own log for each request, with its caller.
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
@@ -10,7 +10,7 @@ use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
 use tracing::info;
 
-use crate::auth::Identity;
+use crate::auth::{CLUSTER_KEY, Caller};
 use crate::error::Error;
 
 /// Longest JSON body in bytes.
@@ -20,7 +20,7 @@ const REDACTED: &str = "[redacted]";
 const SECRET_VARIABLES: [&str; 5] = ["key", "token", "pass", "secret", "url"];
 
 /// Handles the request and logs it.
-pub(super) async fn log_request(identity: Identity, request: Request, next: Next) -> Response {
+pub(super) async fn log_request(caller: &Caller, request: Request, next: Next) -> Response {
     let text = |headers: &HeaderMap, name: &str| {
         headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
     };
@@ -41,8 +41,8 @@ pub(super) async fn log_request(identity: Identity, request: Request, next: Next
         (request, String::new())
     };
     let response = next.run(request).await;
-    let auth_id = identity.id;
-    let auth_user = identity.user;
+    let auth_id = &caller.credential;
+    let auth_user = if caller.name == CLUSTER_KEY { "" } else { &caller.name };
     let status = response.status().as_u16();
     info!(%method, path, auth_id, auth_user, user_agent, status, body, "request audited");
     response
@@ -52,8 +52,8 @@ pub(super) async fn log_request(identity: Identity, request: Request, next: Next
 fn redacted_body(path: &str, body: &[u8]) -> String {
     let Ok(mut value) = serde_json::from_slice::<Value>(body) else { return String::new() };
     // Addresses and configurations of providers and sinks hold passwords.
-    let has_secret_config = ["/providers", "/sinks"].iter().any(|prefix| path.starts_with(prefix));
-    redact(&mut value, if has_secret_config { &["url", "config"] } else { &[] });
+    let has_secret_config = ["/providers", "/sinks", "/access-records"].iter().any(|prefix| path.starts_with(prefix));
+    redact(&mut value, if has_secret_config { &["url", "config", "rows"] } else { &[] });
     value.to_string()
 }
 

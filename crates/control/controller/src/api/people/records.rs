@@ -1,0 +1,74 @@
+//! The audit log, and the records that a restore copies.
+
+use axum::Json;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, State};
+use flynn_types::access::AuditEntry;
+
+use crate::api::endpoints::Endpoints;
+use crate::auth::{Caller, Permission};
+use crate::error::{Result, forbidden, invalid};
+use crate::input::AccessRecords;
+use crate::input::Input;
+use crate::state::ApiState;
+use crate::store::{self};
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .get(
+            "/audit",
+            Permission::AnyCaller,
+            "The audit log, newest first (?actor= team= app= kind= since= before_id= count=)",
+            audit_log,
+        )
+        .get("/access-records/{table}", Permission::Cluster, "A page of records for a restore (?after=)", export)
+        .post("/access-records/{table}", Permission::Cluster, "Add the records of a backup", import)
+        .request::<AccessRecords>()
+}
+
+async fn audit_log(
+    State(api): State<ApiState>,
+    caller: Caller,
+    filter: Result<Query<store::audit::Filter>, QueryRejection>,
+) -> Result<Json<Vec<AuditEntry>>> {
+    caller.require_unlimited("read the audit log")?;
+    let Query(filter) = filter.map_err(|err| invalid("", err.body_text()))?;
+    Ok(Json(store::audit::list(&mut *api.sql().await?, &filter, caller.member()).await?))
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct Page {
+    after: uuid::Uuid,
+}
+
+/// The records hold second factors, with which one administrator could pass for another.
+fn require_key(caller: &Caller) -> Result<()> {
+    if caller.is_revocable() { Err(forbidden("copying the records of people requires a cluster key")) } else { Ok(()) }
+}
+
+async fn export(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Path(table): Path<String>,
+    Query(page): Query<Page>,
+) -> Result<Json<AccessRecords>> {
+    require_key(&caller)?;
+    Ok(Json(AccessRecords { rows: store::access_records::export(&mut *api.sql().await?, &table, page.after).await? }))
+}
+
+async fn import(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Path(table): Path<String>,
+    Input(records): Input<AccessRecords>,
+) -> Result<()> {
+    require_key(&caller)?;
+    let mut change = api.change().await?;
+    store::access_records::import(change.sql(), &table, &records.rows).await?;
+    if table == "users" && !records.rows.is_empty() {
+        crate::api::dashboard::ensure(&api, &mut change).await?;
+    }
+    change.commit().await
+}
