@@ -28,6 +28,7 @@ fn discovery(component: &Component, config: &Config, port: u16) -> anyhow::Resul
     let mut instance = component.instance("http", port)?;
     if let Some(key) = config.keys.first() {
         instance.meta.insert("AUTH_KEY".to_owned(), key.to_owned());
+        instance.meta.insert(flynn_types::discoverd::COMPONENT_KEYS_META.to_owned(), "true".to_owned());
     }
     Ok(Some(Discovery { client, instance }))
 }

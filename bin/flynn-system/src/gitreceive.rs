@@ -10,7 +10,8 @@ use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_build_env::BuildEnv;
 use flynn_controller_client::Client;
 use flynn_gitreceive::{
-    Changes, Config, DeployRequest, HookError, Origin, Output, Peers, ServerConfig, Stacks, pre_receive, receive, serve,
+    Author, Changes, Config, DeployRequest, HookError, Origin, Output, Peers, ServerConfig, Stacks, pre_receive,
+    receive, serve,
 };
 use flynn_types::build::BUILD_ENV_APP;
 use flynn_types::id::ReleaseId;
@@ -18,6 +19,7 @@ use flynn_types::resource::{ResourceType, parse_value};
 use tokio_util::sync::CancellationToken;
 
 use crate::component::{self, Component, var};
+use crate::controller_key;
 
 /// Port without `PORT`.
 const DEFAULT_PORT: u16 = 5000;
@@ -91,7 +93,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
 pub(crate) fn run_hook() -> ExitCode {
     let out = Output::for_git(std::io::stdout());
     let deployed = runtime().and_then(|runtime| {
-        let config = config()?;
+        let config = Author::from_vars(&var).sign(config()?);
         match runtime.block_on(pre_receive(&config, &var, &out)) {
             Err(HookError::Refused(reason)) => Ok(Err(reason)),
             deployed => Ok(Ok(deployed?)),
@@ -173,12 +175,12 @@ fn blobstore() -> Blobstore {
 fn config() -> anyhow::Result<Config> {
     let required = |name: &str| var(name).ok_or_else(|| anyhow!("missing {name} env var"));
     let memory = var("SLUGBUILDER_DEFAULT_MEMORY_LIMIT");
-    let key = component::first_key(&required("CONTROLLER_KEY")?).context("CONTROLLER_KEY holds no key")?;
+    let authenticate = |client| controller_key::authenticate(client, "gitreceive", "CONTROLLER_KEY");
     let images = flynn_http::Client::new(&var("TARRECEIVE_URL").unwrap_or_else(|| IMAGES.to_owned()));
     Ok(Config {
-        controller: Client::new(&controller(), &key),
+        controller: Client::authorized(authenticate(flynn_http::Client::new(&controller()))?),
         blobstore: blobstore(),
-        images: images.with_basic_auth(&key).with_timeout(IMAGE_TIMEOUT).with_stall_limit(IMAGE_TIMEOUT),
+        images: authenticate(images)?.with_timeout(IMAGE_TIMEOUT).with_stall_limit(IMAGE_TIMEOUT),
         stacks: Stacks::from_env(var).context("missing SLUGBUILDER_13_IMAGE_ID or SLUGRUNNER_13_IMAGE_ID env var")?,
         ip: component::address()?,
         release_id: ReleaseId::new(required("FLYNN_RELEASE_ID")?),

@@ -8,6 +8,7 @@ mod blobstore;
 mod build;
 mod component;
 mod controller;
+mod controller_key;
 mod docker_receive;
 mod gitreceive;
 mod logaggregator;

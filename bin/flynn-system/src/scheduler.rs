@@ -2,12 +2,11 @@
 //! key, if they require one.
 
 use anyhow::Context as _;
-use flynn_discoverd_client::Client as Discoverd;
 use flynn_http::ServerOptions;
 use flynn_scheduler::driver::{Config, Scheduler, router};
-use flynn_types::discoverd::SECRET_META;
 
 use crate::component::{self, Component, var};
+use crate::controller_key;
 
 const CONTROLLER: &str = "http://controller.discoverd";
 /// Port of the API without `PORT`.
@@ -19,13 +18,13 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 async fn start(component: Component) -> anyhow::Result<()> {
-    let keys = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
+    var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
     let discoverd = component.discovery()?.context("DISCOVERD is not set: it must list the discoverd servers")?;
-    let key = accepted_key(&discoverd, &keys).await.context("AUTH_KEY holds no key")?;
+    let http = controller_key::authenticate(discoverd.http(CONTROLLER), "scheduler", "AUTH_KEY")?;
     let listener = component.listen(DEFAULT_PORT).await?;
     let identities = flynn_identity::Identities::new(Some(&discoverd));
     let config = Config {
-        controller: flynn_controller_client::Client::over(discoverd.http(CONTROLLER), key),
+        controller: flynn_controller_client::Client::authorized(http),
         discoverd,
         host_auth_key: var("FLYNN_HOST_AUTH_KEY").map(Into::into),
         instance: component.instance("http", listener.local_addr()?.port())?,
@@ -47,13 +46,4 @@ async fn start(component: Component) -> anyhow::Result<()> {
     };
     let (served, ()) = tokio::join!(serving, scheduling);
     served.context("serve the API")
-}
-
-/// A deployment replaces the schedulers before the controllers, which may not know the first key yet. So this prefers the
-/// key that the oldest controller publishes.
-async fn accepted_key<'a>(discoverd: &Discoverd, list: &'a str) -> Option<&'a str> {
-    let keys: Vec<_> = component::keys(list).collect();
-    let oldest = if keys.len() > 1 { discoverd.leader("controller").await.ok().flatten() } else { None };
-    let published = oldest.as_ref().and_then(|controller| controller.meta.get(SECRET_META));
-    keys.iter().find(|key| published.is_some_and(|published| published == **key)).or(keys.first()).copied()
 }

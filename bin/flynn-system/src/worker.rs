@@ -1,10 +1,10 @@
 //! `flynn-system worker`.
 
-use anyhow::Context as _;
 use flynn_controller_client::Client;
 use flynn_worker::{Config, Discovery, SLOTS, serve};
 
 use crate::component::{self, Component, first_key, var};
+use crate::controller_key;
 
 /// Port of the status without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
@@ -21,9 +21,8 @@ pub(crate) fn run() -> anyhow::Result<()> {
 
 async fn start(component: Component) -> anyhow::Result<()> {
     let database = flynn_database::options_from_vars(&var)?;
-    let keys = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
-    let key = first_key(&keys).context("AUTH_KEY holds no key")?;
-    let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), &key);
+    let http = flynn_http::Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()));
+    let controller = Client::authorized(controller_key::authenticate(http, "worker", "AUTH_KEY")?);
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());
     let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first_key).map(Into::into);
     let version = crate::version().to_owned();

@@ -1,4 +1,4 @@
-//! A browser's WebSocket through the router. Needs Chromium, which is large: `script/test-clients` installs and runs it.
+//! A browser's WebSocket through the router. Needs Chromium, which `script/test` installs.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

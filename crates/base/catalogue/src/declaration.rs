@@ -108,10 +108,6 @@ impl Declaration {
     pub fn replicas(&self) -> Processes {
         self.processes.iter().map(|(name, process)| (name.clone(), process.replicas)).collect()
     }
-
-    pub fn uses(&self, source: Source) -> bool {
-        self.env.values().any(|variable| *variable == Variable::Setting { from: source })
-    }
 }
 
 impl Probe {

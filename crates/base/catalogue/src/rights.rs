@@ -9,6 +9,10 @@ pub enum Right {
     ControlHosts,
     /// Sees the controller's key in discovery.
     ReadControllerKey,
+    /// With one of these three, sees a key of its own there, which the controller accepts for that component's work.
+    ActAsWorker,
+    ActAsReceiver,
+    ActAsStatus,
     /// Gets the key of the secrets in the controller's database.
     ReadDatabaseKey,
     /// Creates, inspects, limits and drops the databases of apps, through their provider.
@@ -41,6 +45,13 @@ pub struct Grant {
 impl Grant {
     /// For a job of the platform that cannot be identified any further, such as a component on another host.
     pub const NONE: Self = Self { service: None, rights: &[] };
+
+    /// Returns the name under which the job calls the controller.
+    pub fn controller_identity(self) -> Option<&'static str> {
+        let names =
+            [(Right::ActAsWorker, "worker"), (Right::ActAsReceiver, "gitreceive"), (Right::ActAsStatus, "status")];
+        names.into_iter().find_map(|(right, name)| self.has(right).then_some(name))
+    }
 
     pub fn has(self, right: Right) -> bool {
         self.rights.contains(&right)

@@ -19,7 +19,7 @@ use flynn_types::build::{BUILD_ENV_PREFIX, CA_CERTIFICATE};
 /// Tools disagree on the case of these names.
 const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 /// No proxy outside of the cluster can reach these.
-const DIRECT_HOSTS: &str = "localhost,127.0.0.1,.discoverd";
+pub const DIRECT_HOSTS: &str = "localhost,127.0.0.1,.discoverd";
 /// The variables in which tools look for a file with all certificate authorities.
 const BUNDLE_VARIABLES: [&str; 8] = [
     "CARGO_HTTP_CAINFO",

@@ -11,11 +11,14 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use flynn_blobstore_client::Blobstore;
 use flynn_build_env::BuildEnv;
+use flynn_http::{Authorization, ClientError, Failure};
 use flynn_http::{Client, Egress, Json, MAX_BODY, ServerOptions, not_found, with_text_fallbacks};
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_oci::Login;
+use flynn_types::access::TOKEN_PREFIX;
 use flynn_types::build::BUILD_ENV_APP;
 use flynn_types::controller::Release;
+use flynn_types::error::{ApiError, ErrorCode};
 use flynn_types::id::AppId;
 use flynn_types::image::{Artifact, ImageLayer, ImageManifest};
 use flynn_types::status::Status;
@@ -32,8 +35,7 @@ use crate::{fetch, image};
 
 /// Lets uploads in progress finish when the service is replaced.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
-/// A nonexistent artifact: authorized clients get a 404 for it.
-const NO_ARTIFACT: &str = "/artifacts/00000000-0000-0000-0000-000000000000";
+const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// The service's settings.
 #[derive(Clone, Debug)]
@@ -93,13 +95,26 @@ impl Shared {
     /// Returns a controller client with the request's credentials.
     fn controller(&self, request: &http::HeaderMap) -> Result<Client, Error> {
         let credentials = request.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        Ok(self.controller.clone().with_authorization(credentials.ok_or(Error::Unauthorized)?))
+        let address = request.get(FORWARDED_FOR).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let controller = self.controller.clone().with_headers([(&FORWARDED_FOR.to_owned(), &address.to_owned())]);
+        Ok(controller.with_authorization(credentials.ok_or(Error::Unauthorized)?))
     }
 }
 
-/// Admits every client whose credentials the controller accepts.
+/// Admits every client that may deploy to some app.
 async fn authorize(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Result<Response, Error> {
-    match shared.controller(request.headers())?.get_text(NO_ARTIFACT).await {
+    let controller = shared.controller(request.headers())?;
+    let is_issued = matches!(Authorization::of(request.headers()),
+        Some(Authorization::Bearer(secret) | Authorization::Basic { password: secret, .. }) if secret.contains(TOKEN_PREFIX));
+
+    // A fetch reaches other servers from inside the cluster. Only builds need it.
+    if is_issued && request.uri().path() == "/fetch" {
+        let refusal = ApiError::new(ErrorCode::Forbidden, "fetching an image requires a cluster key");
+        return Ok(Failure(refusal).into_response());
+    }
+    // A controller of an earlier version responds with 404 to the credentials that it accepts.
+    match controller.get_text("/upload-permission").await {
+        Err(ClientError::Status { status: 403, error }) if is_issued => Ok(Failure(error).into_response()),
         Err(err) if matches!(err.status(), Some(401 | 403)) => Err(Error::Unauthorized),
         Err(err) if !err.is_not_found() => Err(Error::request("check the credentials with the controller")(err)),
         _ => Ok(next.run(request).await),
@@ -130,6 +145,8 @@ async fn receive(
 struct FetchParams {
     /// An image reference, as in a Dockerfile's `FROM`.
     image: String,
+    /// The app whose network rules hold for the download.
+    app: Option<String>,
 }
 
 /// Pulls a base image from a registry. The body is the registry login, or null.
@@ -140,11 +157,15 @@ async fn fetch_image(
     axum::Json(login): axum::Json<Option<Login>>,
 ) -> Result<axum::Json<flynn_dockerfile::Image>, Error> {
     let path = format!("/apps/{BUILD_ENV_APP}/release");
-    let egress = match shared.controller(&headers)?.get_json::<Release>(&path).await {
+    let mut egress = match shared.controller(&headers)?.get_json::<Release>(&path).await {
         Ok(release) => BuildEnv::from_prefixed(release.env).egress(),
         Err(err) if err.is_not_found() => Egress::default(),
         Err(err) => return Err(Error::request("read the cluster's build settings")(err)),
     };
+    if let Some(app) = &params.app {
+        egress = flynn_controller_client::Client::authorized(shared.controller(&headers)?).confine(egress, app);
+    }
+
     // A separate task, for the same reason as in `receive`.
     let fetching = tokio::spawn(async move { fetch::fetch(&params.image, login, &egress, &shared.layers).await });
     Ok(axum::Json(fetching.await.map_err(|_| Error::ShuttingDown)??))

@@ -32,7 +32,14 @@ pub struct Config {
 }
 
 impl Config {
-    pub(crate) fn remote_access(&self) -> RemoteAccess<'_> {
-        RemoteAccess { key: self.ssh_client_key.expose(), hosts: &self.ssh_client_hosts, build_env: &self.build_env }
+    /// The network rules of `app` hold for the fetches. Only an administrator can start one without them.
+    pub(crate) fn remote_access<'a>(&'a self, app: Option<&'a str>) -> RemoteAccess<'a> {
+        let rules = app.map(|app| (&self.controller, app));
+        RemoteAccess {
+            key: self.ssh_client_key.expose(),
+            hosts: &self.ssh_client_hosts,
+            build_env: &self.build_env,
+            rules,
+        }
     }
 }

@@ -30,7 +30,7 @@ impl DeployRequest {
         dir: &Path,
     ) -> Result<Self, SourceError> {
         let source = dir.join("source.tar");
-        export_commit::write(location, commit, &source, config.remote_access()).await?;
+        export_commit::write(location, commit, &source, config.remote_access(Some(app_id))).await?;
         let changes = Changes::for_git(&[(release_meta::COMMIT, commit)]);
         Ok(Self { app: app_id.to_owned(), revision: commit.to_owned(), changes, source })
     }
@@ -46,8 +46,8 @@ impl DeployRequest {
         let source = dir.join("source.tar");
         let clone = dir.join("clone");
         std::fs::create_dir(&clone)?;
-        let commit = export_commit::fetch(origin, &clone, config.remote_access()).await?;
-        export_commit::write(&GitLocation::in_dir(&clone), &commit, &source, config.remote_access()).await?;
+        let commit = export_commit::fetch(origin, &clone, config.remote_access(None)).await?;
+        export_commit::write(&GitLocation::in_dir(&clone), &commit, &source, config.remote_access(None)).await?;
         let Origin { url, branch, revision } = origin;
         let changes = Changes::for_git(&[
             (next_release::CLONE_URL, url),

@@ -7,7 +7,8 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use flynn_http::{Client, ServerOptions, path_segment};
+use flynn_http::{ClientError, ServerOptions};
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::{App, check_app_name};
 use flynn_types::id::AppId;
 use flynn_types::status::Status;
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
+use crate::access::{AccessCheck, Author, Purpose};
 use crate::builds_api;
 use crate::config::Config;
 use crate::git::http_backend::{self, GitRequest, Push};
@@ -105,8 +107,9 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 /// Why a request is rejected.
-#[derive(Clone, Copy)]
 enum Rejection {
+    /// With the explanation of the controller, which git shows.
+    NoRight(String),
     Unauthorized,
     Forbidden,
     UnknownApp,
@@ -117,7 +120,8 @@ enum Rejection {
 
 impl Rejection {
     fn response(self) -> Response {
-        let (status, text) = match self {
+        let (status, text) = match &self {
+            Self::NoRight(reason) => (StatusCode::FORBIDDEN, reason.as_str()),
             Self::Unauthorized => (StatusCode::UNAUTHORIZED, "Authentication required"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app"),
@@ -144,16 +148,19 @@ async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response
 
 async fn dispatch(shared: &Arc<Shared>, request: Request) -> Result<Response, Rejection> {
     let (parts, body) = request.into_parts();
-    let authorization = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let authorization = authorization.ok_or(Rejection::Unauthorized)?.to_owned();
     let (name, path) = parts.uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
     let name = name.strip_suffix(".git").unwrap_or(name);
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let service = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "service");
     let service = service.map(|(_, service)| service.into_owned());
-    let deploys = service.as_deref() == Some("git-receive-pack")
-        || (parts.method == Method::POST && matches!(path, "git-receive-pack" | "builds"));
-    let app = authorize(&shared.controller, authorization, name, deploys).await?;
+    let purpose = match (&parts.method, path, service.as_deref()) {
+        (&Method::POST, "git-receive-pack" | "builds", _) | (_, "info/refs", Some("git-receive-pack")) => Purpose::Push,
+        (_, "git-upload-pack" | "info/refs", _) => Purpose::Clone,
+        _ => Purpose::ReadBuilds,
+    };
+    let access = AccessCheck::new(&shared.controller, &parts.headers, purpose).ok_or(Rejection::Unauthorized)?;
+    let app = authorize(&access, name).await?;
+
     let endpoint = match (&parts.method, path, service.as_deref()) {
         _ if check_app_name(name).is_err() => return Err(Rejection::Forbidden),
         (&Method::GET, "info/refs", Some("git-receive-pack" | "git-upload-pack")) => Endpoint::Git("/info/refs"),
@@ -164,10 +171,13 @@ async fn dispatch(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
         (&Method::GET, path, _) if path.starts_with("builds/") => Endpoint::Builds(&path["builds/".len()..]),
         _ => return Err(Rejection::Forbidden),
     };
-    let app = app.ok_or(Rejection::UnknownApp)?;
+    let WithAuthor { object: app, author } = app.ok_or(Rejection::UnknownApp)?;
+    let author = Author { name: author, address: access.address.clone() };
     let (path, pushes) = match endpoint {
         Endpoint::Git(path) => (path, path == "/git-receive-pack"),
-        Endpoint::Builds(id) => return builds(shared, app, parts.method, id).await,
+        Endpoint::Builds(id) => {
+            return Ok(access.guard(app.id.clone(), builds(shared, app, &author, parts.method, id).await?));
+        }
     };
     let internal = |err: &(dyn std::error::Error + 'static)| {
         let reason = flynn_types::error::with_causes(err);
@@ -184,10 +194,11 @@ async fn dispatch(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
     let push = push_lock.map(|push_lock| {
         let repositories = Arc::clone(&shared.repositories);
         let hooks = shared.hooks.clone();
-        Push { app_id: AppId::new(&app.id), repositories, hooks, push_lock, max_bytes: shared.max_push_bytes }
+        Push { app_id: AppId::new(&app.id), author, repositories, hooks, push_lock, max_bytes: shared.max_push_bytes }
     });
     let request = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
-    http_backend::handle(copy, request, push).await.map_err(|err| internal(&err))
+    let response = http_backend::handle(copy, request, push).await.map_err(|err| internal(&err))?;
+    Ok(access.guard(app.id, response))
 }
 
 /// The endpoints of a repository.
@@ -197,7 +208,7 @@ enum Endpoint<'a> {
     Builds(&'a str),
 }
 
-async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<Response, Rejection> {
+async fn builds(shared: &Shared, app: App, author: &Author, method: Method, id: &str) -> Result<Response, Rejection> {
     let failed = |err: &(dyn std::error::Error + 'static)| {
         warn!(reason = flynn_types::error::with_causes(err), "cannot serve a builds request");
         Rejection::Internal
@@ -207,7 +218,7 @@ async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<R
             return Ok((StatusCode::CONFLICT, BUSY).into_response());
         };
         let copy = shared.repositories.open(&AppId::new(&app.id)).await.map_err(|err| failed(&err))?;
-        return Ok(builds_api::rebuild(shared.receiver.clone(), app, copy, push_lock));
+        return Ok(builds_api::rebuild(author.sign(shared.receiver.clone()), app, copy, push_lock));
     }
     if id.is_empty() {
         return builds_api::list(&shared.receiver, &app).await.map_err(|err| failed(&err));
@@ -216,22 +227,12 @@ async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<R
 }
 
 /// Looks up the app with the client's credentials, which may be read-only or limited to one app.
-async fn authorize(
-    controller: &str,
-    authorization: String,
-    name: &str,
-    deploys: bool,
-) -> Result<Option<App>, Rejection> {
-    let header = (header::AUTHORIZATION.to_string(), authorization);
-    let client = Client::new(controller).with_headers([(&header.0, &header.1)]);
-    let path = path_segment(name);
-    let found = if deploys {
-        client.send_json(Method::POST, &format!("/apps/{path}/push"), &()).await
-    } else {
-        client.get_json(&format!("/apps/{path}")).await
-    };
-    match found {
+async fn authorize(access: &AccessCheck, name: &str) -> Result<Option<WithAuthor<App>>, Rejection> {
+    match access.ask(name).await {
         Ok(app) => Ok(Some(app)),
+        Err(ClientError::Status { status: 403, error }) if access.is_revocable => {
+            Err(Rejection::NoRight(error.message))
+        }
         Err(err) if matches!(err.status(), Some(401 | 403)) => Err(Rejection::Unauthorized),
         Err(err) if err.status().is_some_and(|status| status < 500) => Ok(None),
         Err(err) => {

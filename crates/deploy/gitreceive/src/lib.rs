@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod app_settings;
 mod build;
 mod builds_api;
@@ -25,6 +26,7 @@ mod one_off_job;
 mod pipeline;
 mod progress_output;
 
+pub use access::Author;
 pub use build::choose_builder::DockerfileError;
 pub use build::source_scan::ScanError;
 pub use build::stack_images::{Stacks, UnknownStack};

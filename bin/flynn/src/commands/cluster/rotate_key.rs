@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_catalogue::{Catalogue, Component, Source};
+use flynn_catalogue::Component;
 use flynn_controller_client::Client;
 
 use crate::context::{self, Context};
@@ -34,10 +34,10 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         context.git.erase_credentials(&cluster.git_url);
     }
     let controller = context::controller(&cluster).await?;
-    // No other apps get the new key: anyone with the old key may have created them.
-    for Component { name: app, declaration, .. } in Catalogue::own().active() {
-        let needs_key = app != CONTROLLER && declaration.uses(Source::ControllerKey);
-        if needs_key && controller.app(app).await?.is_some_and(|app| Component::is_component(&app)) {
+    // Components hold the key in clusters of earlier releases. No other apps get the new one: anyone with the old key may have
+    // created them.
+    for app in &holders(&controller, old).await? {
+        if app != CONTROLLER && controller.app(app).await?.is_some_and(|app| Component::is_component(&app)) {
             output::print_line(&format!("giving it to {app}"))?;
             let replace = |env: &mut Env| env.values_mut().filter(|it| *it == old).for_each(|it| new.clone_into(it));
             deploy::change_env(&controller, app, replace).await?;

@@ -61,10 +61,12 @@ impl Service<Uri> for Connector {
         let trust = self.trust.clone();
         let tls = Arc::clone(&self.tls);
         let proxy = self.egress.proxy_for(&uri);
+        // The operator has chosen the proxy, so no gate stands before it.
+        let egress = if proxy.is_some() { Egress::default() } else { self.egress.clone() };
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let is_https = uri.scheme_str() == Some("https");
-            let mut dialer = Dialer(resolver);
+            let mut dialer = Dialer(resolver, egress);
             let stream = match &proxy {
                 Some(proxy) if proxy.uri().scheme_str() != Some("http") => {
                     return Err(format!("the proxy {} is not supported: only http:// is", proxy.uri()).into());
@@ -104,7 +106,7 @@ impl Service<Uri> for Connector {
 }
 
 /// Opens TCP connections.
-struct Dialer(Resolver);
+struct Dialer(Resolver, Egress);
 
 impl Service<Uri> for Dialer {
     type Response = TokioIo<MonitoredStream>;
@@ -116,11 +118,11 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let resolver = self.0.clone();
+        let (resolver, egress) = (self.0.clone(), self.1.clone());
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let addresses = resolver.addresses(host, uri.port_u16(), uri.scheme_str() == Some("https")).await?;
-            Ok(TokioIo::new(dial::connect(addresses).await?))
+            Ok(TokioIo::new(dial::connect(egress.admit(addresses).await?).await?))
         })
     }
 }

@@ -7,6 +7,7 @@ mod egress;
 mod error;
 mod follow;
 mod hijacked;
+mod key_source;
 mod resolver;
 mod streams;
 mod trust;
@@ -15,7 +16,6 @@ mod upload;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -61,6 +61,7 @@ pub struct Client {
     inner: legacy::Client<Connector, RequestBody>,
     egress: Egress,
     authorization: Option<HeaderValue>,
+    key_source: Option<key_source::KeySource>,
     headers: HeaderMap,
     timeout: Duration,
     stall_limit: Duration,
@@ -124,6 +125,7 @@ impl Client {
             inner,
             egress,
             authorization: None,
+            key_source: None,
             headers: HeaderMap::new(),
             timeout: REQUEST_TIMEOUT,
             stall_limit: STALL_TIMEOUT,
@@ -136,11 +138,7 @@ impl Client {
     /// where an absolute URL leads.
     #[must_use]
     pub fn with_basic_auth(mut self, key: &str) -> Self {
-        let encoded = base64::prelude::BASE64_STANDARD.encode(format!(":{key}"));
-        self.authorization = HeaderValue::from_str(&format!("Basic {encoded}")).ok().map(|mut value| {
-            value.set_sensitive(true);
-            value
-        });
+        self.authorization = key_source::basic_auth(key);
         self
     }
 
@@ -373,18 +371,22 @@ impl Client {
         let deadline = Instant::now() + self.connect_retry_period;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         loop {
-            let request =
+            let mut request =
                 self.build(method.clone(), url, buffered(body.cloned().unwrap_or_default()), extra, trusted)?;
-            match self.inner.request(self.egress.authorize(request)).await {
-                Ok(response) => return Ok(response),
-                Err(err) => {
-                    let pause = backoff.pause();
-                    if !err.is_connect() || TlsRejection::is_in(&err) || Instant::now() + pause >= deadline {
-                        return Err(connect_error(url, &err));
-                    }
-                    tokio::time::sleep(pause).await;
-                }
+            let failure = match self.add_key(request.headers_mut(), trusted).await {
+                Ok(()) => match self.inner.request(self.egress.authorize(request)).await {
+                    Ok(response) => return Ok(response),
+                    Err(err) if !err.is_connect() || TlsRejection::is_in(&err) => return Err(connect_error(url, &err)),
+                    Err(err) => connect_error(url, &err),
+                },
+                Err(err) => err,
+            };
+
+            let pause = backoff.pause();
+            if Instant::now() + pause >= deadline {
+                return Err(failure);
             }
+            tokio::time::sleep(pause).await;
         }
     }
 

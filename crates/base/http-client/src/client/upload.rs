@@ -43,7 +43,8 @@ impl Client {
             bytes.map(Frame::data)
         });
         let body = Either::Right(StreamBody::new(frames).boxed_unsync());
-        let request = self.build(method, &url, body, headers, self.is_below_base(&url))?;
+        let mut request = self.build(method, &url, body, headers, self.is_below_base(&url))?;
+        self.add_key(request.headers_mut(), self.is_below_base(&url)).await?;
         let request = self.egress.authorize(request);
         let exchange = async {
             let response = self.inner.request(request).await.map_err(|err| connect_error(&url, &err))?;

@@ -40,7 +40,7 @@ pub(crate) async fn fetch(context: &BuildContext<'_>, name: &str) -> Result<Imag
             .of_image(&image),
         None => None,
     };
-    let path = format!("/fetch?image={}", escaped(name));
+    let path = format!("/fetch?image={}&app={}", escaped(name), context.app.id);
     let fetched = context.config.images.send_json(Method::POST, &path, &login).await;
     fetched.map_err(request_error("fetch the base image"))
 }

@@ -295,7 +295,9 @@ async fn get_repository(
     state.stage_job()?;
     let broken = |err: io::Error| internal("store a fetched repository", &err);
     let dir = tempfile::tempdir().map_err(broken)?;
-    let fetched = export_commit::fetch_added(&repository, dir.path(), state.config.remote_access()).await;
+    let fetched =
+        export_commit::fetch_added(&repository, dir.path(), state.config.remote_access(Some(&state.order.app_id)))
+            .await;
     let tar = fetched.map_err(|err| ApiError::validation("", &flynn_types::error::with_causes(&err)))?;
     let file = tokio::fs::File::open(tar).await.map_err(broken)?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())

@@ -10,6 +10,7 @@ use flynn_tasks::blocking;
 use tempfile::TempDir;
 use tokio::process::Command;
 
+use super::gate::Gate;
 use crate::git::repository_store;
 use crate::git::{self, GitError};
 
@@ -30,6 +31,8 @@ pub(crate) struct RemoteAccess<'a> {
     pub(crate) key: &'a str,
     pub(crate) hosts: &'a str,
     pub(crate) build_env: &'a BuildEnv,
+    /// The controller, and the app whose network rules hold.
+    pub(crate) rules: Option<(&'a flynn_controller_client::Client, &'a str)>,
 }
 
 /// Why the source code cannot be exported.
@@ -37,6 +40,8 @@ pub(crate) struct RemoteAccess<'a> {
 pub enum SourceError {
     #[error(transparent)]
     Git(#[from] GitError),
+    #[error("cannot fetch from {0}")]
+    Unreachable(String),
     #[error("write the source files")]
     Files(#[from] io::Error),
     #[error("{0} is not the address of a git repository: https://…, ssh://… or git@…")]
@@ -96,22 +101,25 @@ struct ScratchGit<'a> {
     objects: &'a str,
     ssh: String,
     env: BTreeMap<String, String>,
+    gate: Option<Gate>,
     _keys: TempDir,
 }
 
 impl<'a> ScratchGit<'a> {
-    fn new(dir: &'a Path, objects: &'a str, access: RemoteAccess<'_>) -> io::Result<Self> {
+    async fn new(dir: &'a Path, objects: &'a str, access: RemoteAccess<'_>) -> io::Result<Self> {
         let keys = tempfile::tempdir()?;
-        Ok(Self {
-            dir,
-            objects,
-            ssh: ssh_command(access, &keys)?,
-            env: access.build_env.variables(keys.path())?,
-            _keys: keys,
-        })
+        let mut ssh = ssh_command(access, &keys)?;
+        let mut env = access.build_env.variables(keys.path())?;
+
+        let mut gate = None;
+        if let Some((controller, app)) = access.rules {
+            let opened = Gate::open(controller.confine(flynn_http::Egress::default(), app)).await?;
+            gate.insert(opened).configure(&mut env, &mut ssh, keys.path())?;
+        }
+        Ok(Self { dir, objects, ssh, env, gate, _keys: keys })
     }
 
-    async fn git(&self, arguments: &[&str]) -> Result<String, GitError> {
+    async fn git(&self, arguments: &[&str]) -> Result<String, SourceError> {
         let mut command = Command::new("git");
         // Inside a hook, these would point to the pushed repository.
         for name in OBJECT_DIR_VARS.iter().chain(&["GIT_DIR", "GIT_QUARANTINE_PATH"]) {
@@ -119,13 +127,16 @@ impl<'a> ScratchGit<'a> {
         }
         command.args(arguments).current_dir(self.dir).envs(&self.env).env("GIT_SSH_COMMAND", &self.ssh);
         command.env(OBJECT_DIR_VARS[1], self.objects).env("GIT_TERMINAL_PROMPT", "0");
-        git::run(command, git::subcommand(arguments)).await
+        git::run(command, git::subcommand(arguments)).await.map_err(|err| {
+            let failure = self.gate.as_ref().and_then(|gate| gate.failure.get());
+            failure.cloned().map_or(err.into(), SourceError::Unreachable)
+        })
     }
 }
 
 /// Clones a branch into `to` and returns the revision's commit. Fetches the full history only for an old revision.
 pub(crate) async fn fetch(origin: &Origin, to: &Path, access: RemoteAccess<'_>) -> Result<String, SourceError> {
-    let scratch = ScratchGit::new(to, "", access)?;
+    let scratch = ScratchGit::new(to, "", access).await?;
     let branch = format!("--branch={}", origin.branch);
     let commit = format!("{}^{{commit}}", origin.revision);
     scratch.git(&["clone", "--quiet", "--no-checkout", SHALLOW_DEPTH, &branch, "--", &origin.url, "."]).await?;
@@ -149,7 +160,7 @@ pub(crate) async fn fetch_added(
         return Err(SourceError::NotRemote(repository.url.clone()));
     }
     let reference = if repository.reference.is_empty() { "HEAD" } else { &repository.reference };
-    let scratch = ScratchGit::new(dir, "", access)?;
+    let scratch = ScratchGit::new(dir, "", access).await?;
     scratch.git(&["init", "--quiet", "--template="]).await?;
     repository_store::prepare(&dir.join(".git"))?;
     scratch.git(&["fetch", "--quiet", "--depth=1", "--end-of-options", &repository.url, reference]).await?;
@@ -190,7 +201,7 @@ async fn with_submodules(
     check_submodule_urls(location, commit).await?;
     let time = location.git(&["log", "-1", "--format=%ct", commit]).await?;
     let tree = tempfile::tempdir()?;
-    let scratch = ScratchGit::new(tree.path(), &location.objects, access)?;
+    let scratch = ScratchGit::new(tree.path(), &location.objects, access).await?;
     scratch.git(&["init", "--quiet", "--template="]).await?;
     scratch.git(&["checkout", "--quiet", "--detach", commit]).await?;
     scratch.git(&["submodule", "update", "--init", "--recursive", "--force", "--quiet"]).await?;
@@ -313,11 +324,28 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let origin = Origin { url: format!("{url}/app"), branch: "main".into(), revision: "main".into() };
         let clone = tempfile::tempdir().unwrap();
         let build_env = BuildEnv::default();
-        let refused = fetch(&origin, clone.path(), RemoteAccess { key: "", hosts: &hosts, build_env: &build_env })
-            .await
-            .unwrap_err();
+        let refused =
+            fetch(&origin, clone.path(), RemoteAccess { key: "", hosts: &hosts, build_env: &build_env, rules: None })
+                .await
+                .unwrap_err();
         assert!(refused.to_string().contains("Permission denied"), "{refused}");
-        let access = RemoteAccess { key: key.trim_end(), hosts: &hosts, build_env: &build_env };
+
+        // Stands in for a controller, because the real one lets no app reach loopback.
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let controller =
+            flynn_controller_client::Client::new(&format!("http://{}", listener.local_addr().unwrap()), "");
+        let permission = axum::Router::new().route("/apps/shop/fetch-permission/{address}", axum::routing::get(()));
+        tokio::spawn(axum::serve(listener, permission).into_future());
+        let access = RemoteAccess {
+            key: key.trim_end(),
+            hosts: &hosts,
+            build_env: &build_env,
+            rules: Some((&controller, "shop")),
+        };
+        let refused =
+            fetch(&origin, clone.path(), RemoteAccess { rules: Some((&controller, "other")), ..access }).await;
+        assert!(matches!(refused, Err(SourceError::Unreachable(_))), "{refused:?}");
+
         let commit = fetch(&origin, clone.path(), access).await.unwrap();
         let tar = clone.path().join("source.tar");
         write(&GitLocation::in_dir(clone.path()), &commit, &tar, access).await.unwrap();

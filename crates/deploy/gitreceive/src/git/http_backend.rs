@@ -44,6 +44,7 @@ pub(crate) struct GitRequest {
 /// The additional inputs of a push.
 pub(crate) struct Push {
     pub(crate) app_id: AppId,
+    pub(crate) author: crate::Author,
     pub(crate) repositories: Arc<RepositoryStore>,
     /// The directory that holds the hook.
     pub(crate) hooks: PathBuf,
@@ -124,6 +125,7 @@ fn start(
         .stdout(Stdio::piped());
     if let (Some(push), Some(cancel_socket)) = (push, cancel_socket) {
         command
+            .envs(push.author.vars())
             .env(pre_receive_hook::APP_VAR, push.app_id.as_str())
             .env(pre_receive_hook::CANCEL_SOCKET_VAR, cancel_socket.dir.path().join(SOCKET));
         if let Err(reason) = &push.push_lock {

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use flynn_catalogue::Catalogue;
 use flynn_identity::{Caller as Identity, Grant, Right};
 use flynn_types::discoverd::Instance;
+use flynn_types::discoverd::{CONTROLLER_SERVICE, SECRET_META};
 use flynn_types::error::{ApiError, ErrorCode};
 
 use super::route::{Audience, Route};
@@ -65,6 +66,17 @@ impl Caller {
                 Self::Component(grant, _) => !grant.has(Right::ReadControllerKey),
                 Self::App(_) | Self::Stranger => true,
             }
+    }
+
+    /// Returns an instance as a restricted caller sees it. A component gets its own key in place of the cluster's.
+    pub(super) fn view_of(self, service: &str, instance: &Instance) -> Instance {
+        let mut view = instance.without_secrets();
+        if let (Self::Component(grant, _), CONTROLLER_SERVICE) = (self, service)
+            && let Some(key) = grant.controller_identity().and_then(|name| instance.key_for(name))
+        {
+            view.meta.insert(SECRET_META.to_owned(), key);
+        }
+        view
     }
 
     /// Returns the caller's address if the rules for apps hold for its changes to this service.

@@ -122,7 +122,8 @@ pub(super) async fn instances(
         return Err(ApiError::object_not_found(format!("service not found: {service:?}")));
     }
     if context.caller.is_restricted(service) {
-        instances = instances.into_iter().map(|instance| Arc::new(instance.without_secrets())).collect();
+        instances =
+            instances.into_iter().map(|instance| Arc::new(context.caller.view_of(service, &instance))).collect();
     }
     response::json(&instances)
 }
@@ -153,7 +154,7 @@ pub(super) async fn leader(
     let leader = context.node.replica.with(|s| s.registry.leader(service));
     let leader = leader.ok_or_else(|| ApiError::object_not_found("no leader found"))?;
     if context.caller.is_restricted(service) {
-        return response::json(&leader.without_secrets());
+        return response::json(&context.caller.view_of(service, &leader));
     }
     response::json(&leader)
 }

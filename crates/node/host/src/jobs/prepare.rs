@@ -64,7 +64,7 @@ pub(crate) fn suits_user_namespace(job: &Job) -> bool {
     let is_default = |capability: &String| DEFAULT_CAPABILITIES.contains(&capability.as_str());
     let has_devices = config.allowed_devices.iter().chain(&config.auto_created_devices).flatten().any(|it| it.allow);
     let uses_host = config.host_network || config.host_pid_namespace || config.writeable_cgroups || has_devices;
-    !(job.is_system() || job.is_build() || uses_host)
+    !(job.is_system() || uses_host)
         && job.profiles.is_empty()
         && config.mounts.iter().all(|mount| mount.device == "tmpfs")
         && config.linux_capabilities.iter().flatten().all(is_default)

@@ -8,8 +8,6 @@ use tokio::sync::watch;
 
 /// The service of controllers in discoverd.
 const SERVICE: &str = "controller";
-/// The instance metadata entry that holds an API key.
-const AUTH_KEY: &str = "AUTH_KEY";
 
 /// Publishes the controllers in discoverd until all receivers are dropped. `key` is for those without one in
 /// their metadata; it is outdated after a rotation.
@@ -37,8 +35,8 @@ pub async fn locate(client: Client, key: Option<Secret>, endpoints: watch::Sende
 /// Skips instances without a key.
 fn endpoints_of(view: &View, key: Option<&str>) -> Vec<Endpoint> {
     let usable = view.instances.values().filter_map(|instance| {
-        let key = instance.meta.get(AUTH_KEY).map(String::as_str).or(key)?;
-        Some(Endpoint::new(&format!("http://{}", instance.addr), key))
+        let key = instance.key_for("router").or(key.map(str::to_owned))?;
+        Some(Endpoint::new(&format!("http://{}", instance.addr), &key))
     });
     usable.collect()
 }
@@ -53,7 +51,7 @@ mod tests {
 
     #[test]
     fn keys_come_with_the_controllers_that_publish_one() {
-        let meta = BTreeMap::from([(AUTH_KEY.to_owned(), "k".to_owned())]);
+        let meta = BTreeMap::from([("AUTH_KEY".to_owned(), "k".to_owned())]);
         let [with, without] = [("10.0.0.1:3000", meta), ("10.0.0.2:3000", BTreeMap::new())]
             .map(|(address, meta)| Instance::new("http", address, meta));
         let instances = [&with, &without].map(|instance| (instance.id.clone(), instance.clone())).into();
