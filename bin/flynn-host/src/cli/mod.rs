@@ -1,6 +1,7 @@
 //! The command line.
 
 mod acme;
+mod admin_link;
 mod allow;
 mod bootstrap;
 mod check;
@@ -72,6 +73,8 @@ enum Command {
     /// Print the command that adds this cluster to the flynn client
     #[command(name = "cli-add-command")]
     CliAdd,
+    /// Print a link with which a cluster administrator sets a password
+    AdminLink(admin_link::AdminLink),
     /// Show hosts, disks, database, certificates, backups, and what to do
     Status(status::Status),
     /// Move all work off a host
@@ -201,6 +204,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Fix(command) => block_on(command.run()),
         Command::Acme(command) => block_on(command.run()),
         Command::CliAdd => block_on(bootstrap::cli_add_command()),
+        Command::AdminLink(command) => block_on(command.run()),
         Command::Status(command) => block_on(command.run()),
         Command::Drain(command) => block_on(command.run()),
         Command::Remove(command) => block_on(command.run()),

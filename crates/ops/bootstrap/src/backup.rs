@@ -68,7 +68,9 @@ impl OldApp {
         app_state.release.app_id = self.id;
         // These describe the new cluster's hosts and images.
         let is_new = |name: &str| ["SINGLETON", "TELEMETRY_CLUSTER_ID"].contains(&name) || name.contains("_IMAGE_");
-        app_state.release.env.extend(self.env.into_iter().filter(|(name, _)| !is_new(name)));
+        // Components of earlier releases held the cluster's key.
+        let is_obsolete = |name: &str| name == "CONTROLLER_KEY";
+        app_state.release.env.extend(self.env.into_iter().filter(|(name, _)| !is_new(name) && !is_obsolete(name)));
     }
 }
 

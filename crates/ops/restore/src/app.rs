@@ -6,6 +6,7 @@ use std::time::Duration;
 use flynn_backup::runner;
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_http::ClientError;
+use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation, JobState, Release, Resource, release_meta};
 use flynn_types::error::ErrorCode;
 use flynn_types::id::{AppId, ArtifactId, ReleaseId};
@@ -75,7 +76,7 @@ impl<'a> Restore<'a> {
         let is_new = current.is_none();
         let app = match current {
             Some(app) => app,
-            None => self.create(&saved.app).await?,
+            None => self.create(saved).await?,
         };
         let releases = self.releases(saved, &app).await?;
         let mut loaded = Vec::new();
@@ -136,18 +137,25 @@ impl<'a> Restore<'a> {
     }
 
     /// Creates the app with its old id if possible. A deleted app still occupies its id.
-    async fn create(&self, saved: &App) -> Result<App> {
+    async fn create(&self, SavedApp { app: saved, access, .. }: &SavedApp) -> Result<App> {
+        let client = &self.cluster.client;
         let mut meta = saved.meta.clone();
         meta.insert(UNFINISHED.to_owned(), "true".to_owned());
         let mut new = App { release_id: String::new(), meta, created_at: None, updated_at: None, ..saved.clone() };
         let creating = || format!("create app {}", saved.name);
-        match self.cluster.client.create_app(&new).await {
+        let created = match client.create_app_in_team(&new, Some(&access.team)).await {
             Err(err) if has_code(&err, ErrorCode::ObjectExists) => {
                 new.id = String::new();
-                self.cluster.client.create_app(&new).await.with_context(creating)
+                client.create_app_in_team(&new, Some(&access.team)).await.with_context(creating)
             }
             created => created.with_context(creating),
+        }?;
+
+        if access.is_protected {
+            let change = AppAccessChange { team: None, is_protected: Some(true) };
+            client.change_app_access(&created.id, &change).await.with_context(creating)?;
         }
+        Ok(created)
     }
 
     /// Creates the missing releases. Returns a map from the backup's release ids to the cluster's.

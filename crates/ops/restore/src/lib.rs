@@ -84,6 +84,7 @@ pub async fn run(config: &Config) -> Result<bool> {
         return Ok(true);
     }
     let restore = app::Restore::new(&saved, &server, &cluster)?;
+    copy_access_records(&saved, &cluster, &["teams"]).await?;
     restore.copy_shared_files().await;
     let mut complete = true;
     for planned in plan.apps.iter().filter(|app| app.fate != RestoreAction::LeftOut) {
@@ -96,8 +97,21 @@ pub async fn run(config: &Config) -> Result<bool> {
             }
         }
     }
+    // Roles and tokens refer to apps.
+    copy_access_records(&saved, &cluster, &["users", "grants", "tokens", "audit_log"]).await?;
     send_line(FINISHED)?;
     Ok(complete)
+}
+
+async fn copy_access_records(saved: &saved::Backup, cluster: &Cluster, tables: &[&str]) -> Result<()> {
+    for table in tables {
+        saved
+            .client
+            .copy_access_records(table, &cluster.client)
+            .await
+            .with_context(|| format!("restore the {table}"))?;
+    }
+    Ok(())
 }
 
 /// Returns `None` at EOF.

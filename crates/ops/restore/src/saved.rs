@@ -24,6 +24,7 @@ const BLOBSTORE: &str = "blobstore";
 #[derive(Debug, Default)]
 pub(crate) struct SavedApp {
     pub(crate) app: App,
+    pub(crate) access: flynn_types::access::AppAccess,
     /// Oldest first.
     pub(crate) releases: Vec<Release>,
     /// The releases' artifacts, by id.
@@ -52,6 +53,7 @@ pub(crate) struct Backup {
     /// Sorted by name. Excludes system apps, because each cluster has its own.
     pub(crate) apps: Vec<SavedApp>,
     pub(crate) files: Option<SavedFiles>,
+    pub(crate) client: Client,
     _controller: Service,
 }
 
@@ -84,7 +86,7 @@ impl Backup {
             }
         }
         apps.sort_by(|one, other| one.app.name.cmp(&other.app.name));
-        Ok(Self { domain: order.domain.clone(), apps, files, _controller: controller })
+        Ok(Self { domain: order.domain.clone(), apps, files, client, _controller: controller })
     }
 }
 
@@ -113,6 +115,7 @@ async fn read(
     saved.volume_mounts = client.volume_mounts(&app.id).await?;
     saved.schedules = client.schedules(&app.id).await?;
     saved.route_policies = client.app_route_policies(&app.id).await?;
+    saved.access = client.app_access(&app.id).await?;
     saved.app = app;
     Ok(saved)
 }

@@ -1,6 +1,7 @@
 //! The actions that a manifest's steps can name.
 
 mod acme;
+mod administrator;
 mod app;
 mod certificate;
 mod check;
@@ -58,6 +59,7 @@ actions! {
     "enable-acme" => EnableAcme(acme::EnableAcme),
     "gen-random" => GenRandom(secret::GenRandom),
     "gen-tls-cert" => GenTlsCert(certificate::GenTlsCert),
+    "invite-administrator" => InviteAdministrator(administrator::InviteAdministrator),
     "isolate-apps" => IsolateApps(check::IsolateApps),
     "log" => Log(check::Log),
     "require-env" => RequireEnv(check::RequireEnv),
