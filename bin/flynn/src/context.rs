@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -12,6 +13,10 @@ use crate::local::{Cluster, Config, Git, Selection, Selector, select};
 use crate::oauth::{AccessToken, Issuer, Session};
 use crate::output;
 
+/// Replaces the key or the login of the selected cluster.
+pub(crate) const TOKEN_VARIABLE: &str = "FLYNN_TOKEN";
+/// The value of [`Cluster::oauth_trust`].
+pub(crate) const TRUST_BY_PIN: &str = "pin";
 /// Overrides [`Timeouts::DEFAULT`], in seconds.
 const TIMEOUT_VARIABLE: &str = "FLYNN_TIMEOUT";
 /// How long a cluster may take to convert a layer of an image.
@@ -20,6 +25,9 @@ const LAYER_CONVERSION_TIMEOUT: Duration = Duration::from_secs(1800);
 const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// Timeout of the probe for that report. It is longer than one connection attempt.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Lets the message for a 401 name the kind of credential.
+pub(crate) static USES_TOKEN: AtomicBool = AtomicBool::new(false);
 
 /// Timeouts for requests to a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +121,11 @@ impl Context {
         Ok(&self.selection()?.cluster)
     }
 
+    /// Whether the app was chosen with `-a`, and not by the directory or the environment.
+    pub(crate) fn has_app_option(&self) -> bool {
+        self.selector.app.is_some()
+    }
+
     /// Name or id of the app.
     pub(crate) fn app(&self) -> Result<&str, Failure> {
         match &self.selection()?.app {
@@ -130,17 +143,25 @@ impl Context {
     }
 }
 
-/// Returns the user's session with an issuer.
-pub(crate) fn session(issuer: Issuer) -> Session {
-    Session::new(issuer, &Context::directory())
+/// Returns the user's session with a cluster's issuer.
+pub(crate) fn session(cluster: &Cluster) -> Result<Session, Failure> {
+    Ok(Session::new(Issuer::parse(&cluster.oauth_url)?, trusted_pin(cluster)?, &Context::directory()))
 }
 
-/// Returns an access token for an OAuth cluster, or `None` for a cluster with a key.
+/// Returns the token of the environment or of the login, or `None` for a cluster with a key.
 pub(crate) async fn token(cluster: &Cluster) -> Result<Option<AccessToken>, Failure> {
+    if let Some(token) = variable(TOKEN_VARIABLE) {
+        return Ok(Some(AccessToken { access_token: token.trim().into(), ..AccessToken::default() }));
+    }
     if cluster.oauth_url.is_empty() {
         return Ok(None);
     }
-    Ok(Some(session(Issuer::parse(&cluster.oauth_url)?).access(&cluster.controller_url).await?))
+    Ok(Some(session(cluster)?.access(&cluster.controller_url).await?))
+}
+
+/// The tokens of an outside issuer go only to servers with a certificate of a trusted authority.
+fn trusted_pin(cluster: &Cluster) -> Result<Option<[u8; 32]>, Failure> {
+    Ok(pin(&cluster.tls_pin)?.filter(|_| cluster.oauth_url.is_empty() || cluster.oauth_trust == TRUST_BY_PIN))
 }
 
 /// A client of a cluster's API.
@@ -169,12 +190,17 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Clien
 
 /// Returns a client for one of the cluster's URLs. They share one certificate and accept the same key or token.
 async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Client, Failure> {
-    let http = match (token(cluster).await?, pin(&cluster.tls_pin)?) {
-        // Tokens go only to servers with a certificate of a trusted authority; the pin is not used.
-        (Some(token), _) => flynn_http_client::Client::new(url).with_authorization(&token.authorization()),
-        (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(cluster.key.expose()),
-        (None, None) => flynn_http_client::Client::new(url).with_basic_auth(cluster.key.expose()),
+    let http = match trusted_pin(cluster)? {
+        Some(pin) => flynn_http_client::Client::with_pin(url, pin),
+        None => flynn_http_client::Client::new(url),
     };
+    let token = token(cluster).await?;
+    USES_TOKEN.store(token.is_some(), Ordering::Relaxed);
+    let http = match token {
+        Some(token) => http.with_authorization(&token.authorization()),
+        None => http.with_basic_auth(cluster.key.expose()),
+    };
+
     let timeouts = Timeouts::from_env()?;
     let http = http.with_connect_retry_timeout(timeouts.connect).with_retry_timeout(timeouts.retry);
     Ok(http.with_timeout(timeouts.response))

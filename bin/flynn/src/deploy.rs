@@ -127,3 +127,12 @@ fn show(event: &DeploymentEvent) {
     let line = format!("==> {} {}", event.job_type, state.as_str());
     output::message(&if output::stderr_has_colours() { Style::Busy.paint(&line) } else { line });
 }
+
+/// Fails with the missing role if the release has hidden values, which a command must not pass on as the real ones.
+pub(crate) async fn check_revealed(controller: &Client, release: &Release) -> Result<(), Failure> {
+    let of_processes = release.processes.values().flat_map(|process| process.env.values());
+    if release.env.values().chain(of_processes).any(|value| value == flynn_types::access::HIDDEN) {
+        controller.check_may_reveal(&release.app_id).await?;
+    }
+    Ok(())
+}

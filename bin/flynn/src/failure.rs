@@ -1,8 +1,11 @@
 //! How commands fail.
 
+use std::sync::atomic::Ordering;
+
 use flynn_controller_client::ClientError;
 use flynn_types::error::{ErrorCode, with_causes};
 
+use crate::context::{self, TOKEN_VARIABLE, USES_TOKEN};
 use crate::local::{AppSelectionError, ClusterSelectionError, Conflict, FileError, GitError};
 use crate::oauth::OauthError;
 
@@ -42,6 +45,12 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
+            ClientError::Status { status: 401, .. } if USES_TOKEN.load(Ordering::Relaxed) => {
+                Self::new(match context::variable(TOKEN_VARIABLE) {
+                    Some(_) => "unauthorized: the token in FLYNN_TOKEN is wrong, has expired, or was revoked",
+                    None => "unauthorized: your login has ended. Run `flynn login` to get new credentials.",
+                })
+            }
             ClientError::Status { status: 401, .. } => Self::new("unauthorized: the cluster does not accept the key")
                 .hint("`flynn-host cli-add-command` on a host of the cluster prints the line that sets the right one"),
             // The response had no JSON body, so its message is not the controller's.
@@ -63,6 +72,9 @@ impl From<ClientError> for Failure {
 impl From<OauthError> for Failure {
     fn from(error: OauthError) -> Self {
         let text = with_causes(&error);
+        if matches!(error, OauthError::Request(_)) && text.contains("certificate") {
+            return Self::new(text).hint("log in with a browser, and copy the command with --tls-pin from that page");
+        }
         // Not a hint, because existing clients print it for scripts too.
         Self::new(if error.needs_login() {
             format!("{text}\nReauthentication required. Run `flynn login` to get new credentials.")
@@ -92,6 +104,7 @@ impl_from_errors!(
     FileError,
     GitError,
     Conflict,
+    flynn_types::access::UnknownName,
     flynn_types::resource::InvalidResource,
     std::io::Error
 );

@@ -14,6 +14,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("apps:open", "open"),
     ("apps:rename", "rename"),
     ("auth:login", "login"),
+    ("auth:logout", "logout"),
+    ("auth:whoami", "whoami"),
     ("config", "env"),
     ("config:add", "env set"),
     ("config:remove", "env unset"),

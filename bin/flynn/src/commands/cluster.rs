@@ -25,7 +25,7 @@ use crate::usage::Arguments;
 pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster add [-f] [-d] [--git-url <giturl>] [--no-git] [--image-url <url>]
          [--dashboard-url <url>] [--docker-push-url <url>] [--docker] [-p <tlspin>]
-         <cluster-name> <domain> <key>
+         <cluster-name> <domain> [<key>]
        flynn cluster remove <cluster-name>
        flynn cluster default [<cluster-name>]
        flynn cluster migrate-domain [-y] <domain>

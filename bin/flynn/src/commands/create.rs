@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::output;
 use crate::usage::Arguments;
 
-pub(super) const HELP: &str = "usage: flynn create [-r <remote>] [-y] [<name>]
+pub(super) const HELP: &str = "usage: flynn create [-r <remote>] [-y] [--team <team>] [<name>]
 
 Create an app
 
@@ -17,6 +17,7 @@ remote, to which the code is pushed: `git push flynn main`.
 
 Options:
   -r, --remote=<remote>  name of the remote, `flynn` by default; \"\" for none
+  --team=<team>          the team that owns the app, if you are in several
   -y, --yes              replace a remote of this name without asking
 ";
 
@@ -31,7 +32,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Ok(());
     }
     let name = arguments.value("<name>").unwrap_or_default();
-    let app = context.controller().await?.create_app(&App { name: name.to_owned(), ..App::default() }).await?;
+    let new = App { name: name.to_owned(), ..App::default() };
+    let app = context.controller().await?.create_app_in_team(&new, arguments.value("--team")).await?;
     if let (Some(_), Some(url)) = (remotes, remote::url(context.cluster()?, &app.name)) {
         context.git.set_remote(remote, &url);
     }

@@ -120,6 +120,9 @@ impl<'a> Database<'a> {
         kind: &str,
         tool_env: &[&str],
     ) -> Result<Self, Failure> {
+        if env.get(variable).is_some_and(|name| name == flynn_types::access::HIDDEN) {
+            controller.check_may_reveal(app).await?;
+        }
         let name = env.get(variable).cloned().ok_or_else(|| {
             let what = if kind == "redis" { "server" } else { "database" };
             Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))

@@ -1,6 +1,9 @@
 //! `flynn deployment`
 
+use std::io::IsTerminal as _;
+
 use chrono::Utc;
+use flynn_types::access::WithAuthor;
 use flynn_types::controller::{Deployment, DeploymentStatus, app_meta};
 use flynn_types::time::{GoTime, age};
 use serde_json::json;
@@ -33,7 +36,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     let command = arguments.command();
     if command.is_empty() {
-        return list(&controller.deployments(name).await?, arguments.has("--json"));
+        return list(&controller.deployments_with_authors(name).await?, arguments.has("--json"));
     }
     if command == ["cancel"] {
         let id = match arguments.value("<id>") {
@@ -87,14 +90,16 @@ fn is_finished(deployment: &Deployment) -> bool {
     deployment.finished_at.is_some_and(GoTime::is_set)
 }
 
-fn list(deployments: &[Deployment], as_json: bool) -> Result<(), Failure> {
+fn list(deployments: &[WithAuthor<Deployment>], as_json: bool) -> Result<(), Failure> {
     if as_json {
         return output::print_json(&deployments);
     }
-    let mut table = Table::with_header(["ID", "STATUS", "CREATED", "FINISHED"]);
+    // Scripts read four columns from a pipe.
+    let columns = if std::io::stdout().is_terminal() { 5 } else { 4 };
+    let mut table = Table::with_header(["ID", "STATUS", "CREATED", "FINISHED", "AUTHOR"].into_iter().take(columns));
     let now = Utc::now();
     let ago = |time: Option<GoTime>| Cell::from(age(time.unwrap_or_default(), now));
-    for deployment in deployments {
+    for WithAuthor { object: deployment, author } in deployments {
         let status = deployment.status.unwrap_or_default();
         let style = match status {
             DeploymentStatus::Complete => Style::Good,
@@ -102,7 +107,8 @@ fn list(deployments: &[Deployment], as_json: bool) -> Result<(), Failure> {
             DeploymentStatus::Pending | DeploymentStatus::Running => Style::Busy,
         };
         let status = Cell::styled(status.as_str(), style);
-        table.row([deployment.id.as_str().into(), status, ago(deployment.created_at), ago(deployment.finished_at)]);
+        let cells = [deployment.id.as_str().into(), status, ago(deployment.created_at), ago(deployment.finished_at)];
+        table.row(cells.into_iter().chain([author.as_str().into()]).take(columns));
     }
     table.print()
 }

@@ -46,6 +46,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["get"] => {
             let release = controller.app_release(app).await?;
             let release = release.ok_or_else(|| Failure::new("no app release found"))?;
+            deploy::check_revealed(&controller, &release).await?;
             output::print_line(get(&release, kind, arguments.value("<var>").unwrap_or_default())?)
         }
         _ => {

@@ -74,6 +74,7 @@ impl<W: Write> Export<'_, W> {
         self.archive.json("app.json", app)?;
         self.archive.json("routes.json", &controller.app_routes(&app.id).await?)?;
         let Some(release) = controller.app_release(&app.id).await? else { return Ok(()) };
+        deploy::check_revealed(controller, &release).await?;
         let mut exported = release.clone();
         exported.env.remove(EXCLUDED_VARIABLE);
         // With an earlier client, these would lead the imported app to the databases of this one.

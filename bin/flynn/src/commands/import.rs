@@ -22,7 +22,7 @@ use crate::progress::ProgressIo;
 use crate::usage::Arguments;
 use crate::{interrupt, output};
 
-pub(super) const HELP: &str = "usage: flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>]
+pub(super) const HELP: &str = "usage: flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>] [--team <team>]
 
 Create an app from a file that `flynn export` wrote
 
@@ -32,6 +32,7 @@ something fails, the new app is deleted again.
 Options:
   -f, --file=<file>  instead of standard input
   -n, --name=<name>  name of the new app instead of that of the old one
+  --team=<team>      the team that owns the app, if you are in several
   -q, --quiet        without progress
   -r, --routes       with the routes of the old app
   -j, --jobs=<jobs>  fill databases with this many parallel connections [default: 4]
@@ -56,7 +57,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let mut request =
         App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..contents.app.clone() };
     request.meta.remove(app_meta::SERVICE_PREFIX);
-    let app = controller.create_app(&request).await?;
+    let app = controller.create_app_in_team(&request, arguments.value("--team")).await?;
     let routes = arguments.has("--routes");
     let import = Import { controller: &controller, archive: &archive, contents: &contents, app: &app, jobs, quiet };
     match import.run(routes).await {

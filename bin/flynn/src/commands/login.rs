@@ -3,7 +3,7 @@
 use std::io::BufRead as _;
 
 use super::cluster::git;
-use crate::context::{self, Context};
+use crate::context::{self, Context, TRUST_BY_PIN};
 use crate::failure::Failure;
 use crate::local::{Cluster, ClusterSelectionError, Config};
 use crate::oauth::{Audience, Callback, Issuer, Login, Session};
@@ -11,18 +11,20 @@ use crate::usage::Arguments;
 use crate::{browser, output};
 
 pub(super) const HELP: &str = "usage: flynn login [-p] [-n <cluster-name>] [-c <controller-url>] [--oob-code] [-f]
-         [<issuer-or-cluster>]
+         [--tls-pin <pin>] [<issuer-or-cluster>]
 
-Log in to a cluster that uses OAuth instead of a key
+Log in to a cluster as yourself, through a browser
 
-With the address of a login server, `https://login.example.com`, this adds a cluster; with the
-name of a cluster that is configured, or without an argument, it renews the login there.
+With the address at which you log in, `https://dashboard.example.com`, this adds a cluster. That
+page shows the whole command. With the name of a configured cluster, or without an argument, it
+logs you in there. On a machine without a browser, it prints an address and asks for a code.
 
 Options:
   -p, --prompt                 choose among the clusters that you may use
   -n, --cluster-name=<cluster-name>  local name of the cluster
   -c, --controller-url=<controller-url>  the cluster, if the login server has several:
                                https://controller.<domain>
+  --tls-pin=<pin>              trust a cluster that has issued its own certificate
   --oob-code                   type the code instead of using a browser redirect
   -f, --force                  replace a cluster of this name or address
 ";
@@ -31,16 +33,20 @@ const CONTROLLER_URL_PREFIX: &str = "https://controller.";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let mut config = context.config()?;
-    let (issuer, existing) = find_issuer(context, &config, arguments.value("<issuer-or-cluster>"))?;
-    let session = context::session(issuer.clone());
+    let mut cluster = find_cluster(context, &config, arguments.value("<issuer-or-cluster>")).await?;
+    if let Some(pin) = arguments.value("--tls-pin") {
+        (cluster.tls_pin, cluster.oauth_trust) = (pin.to_owned(), TRUST_BY_PIN.to_owned());
+    }
+    let session = context::session(&cluster)?;
+
     let wants_new = ["--prompt", "--cluster-name", "--controller-url"].iter().any(|option| arguments.has(option));
-    if let Some(cluster) = existing.filter(|_| !wants_new) {
+    if !cluster.name.is_empty() && !wants_new {
         log_in(&session, &cluster.controller_url, arguments.has("--oob-code")).await?;
-        if let Some(cluster) = config.clusters.iter_mut().find(|it| it.name == cluster.name && it.oauth_url.is_empty())
-        {
-            cluster.oauth_url = issuer.to_string();
-            context.save(&config)?;
+        if arguments.has("--tls-pin") {
+            git::set_up(context, &cluster, &context::controller(&cluster).await?.ca_cert().await?)?;
         }
+        context.git.erase_credentials(&cluster.git_url);
+        context.save_cluster(&cluster)?;
         output::message(&format!("Logged in to cluster {:?}.", cluster.name));
         return Ok(());
     }
@@ -52,42 +58,67 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Some(url) => Audience { url: url.to_owned(), ..Audience::default() },
         None => choose(session.audiences().await?, arguments.has("--prompt"))?,
     };
-    let cluster = cluster(&issuer, audience, arguments)?;
+    let cluster = new_cluster(cluster, audience, arguments)?;
+
     // Verify that the cluster exists.
-    context::controller(&cluster).await?.status().await?;
+    let controller = context::controller(&cluster).await?;
+    controller.status().await?;
+    let ca_cert = if cluster.tls_pin.is_empty() { String::new() } else { controller.ca_cert().await? };
     config.add(cluster.clone(), arguments.has("--force"))?;
     if config.clusters.len() == 1 {
         config.default.clone_from(&cluster.name);
     }
-    git::set_up(context, &cluster, "")?;
+    git::set_up(context, &cluster, &ca_cert)?;
     context.save(&config)?;
     output::message(&format!("Logged in to cluster {:?}.", cluster.name));
     Ok(())
 }
 
-/// Returns the token issuer, and the configured cluster that uses it.
-fn find_issuer(
-    context: &Context,
-    config: &Config,
-    requested: Option<&str>,
-) -> Result<(Issuer, Option<Cluster>), Failure> {
+/// Returns the configured cluster with its issuer. For an unknown issuer, the cluster has nothing else.
+async fn find_cluster(context: &Context, config: &Config, requested: Option<&str>) -> Result<Cluster, Failure> {
     let cluster = match requested {
         Some(address) if address.contains("://") || address.starts_with("http") && address.contains(':') => {
-            let issuer = Issuer::parse(address)?;
-            let is_same =
-                |cluster: &&Cluster| Issuer::parse(&cluster.oauth_url).is_ok_and(|existing| existing == issuer);
-            let existing = config.clusters.iter().find(is_same).cloned();
-            return Ok((issuer, existing));
+            return Ok(cluster_of_issuer(config, &Issuer::parse(address)?));
         }
         Some(name) => config.find(name).ok_or_else(|| ClusterSelectionError::Unknown(name.to_owned()))?,
         None => context.cluster()?,
     };
-    let url = [&cluster.oauth_url, &cluster.dashboard_url].into_iter().find(|url| !url.is_empty());
-    let url = url.ok_or_else(|| {
+    if let Some(url) = [&cluster.oauth_url, &cluster.dashboard_url].into_iter().find(|url| !url.is_empty()) {
+        return Ok(Cluster { oauth_url: Issuer::parse(url)?.to_string(), ..cluster.clone() });
+    }
+
+    let controller = context::controller(cluster).await?;
+    let has_accounts = match controller.users().await {
+        Err(err) if err.is_not_found() => false,
+        users => !users?.is_empty(),
+    };
+    let routes = if has_accounts { controller.app_routes("controller").await? } else { Vec::new() };
+    let site = routes.iter().find(|route| route.https_redirect && !route.domain.starts_with("controller."));
+    let site = site.ok_or_else(|| {
         Failure::new(format!("cluster {:?} is used with its key, and has no login", cluster.name))
-            .hint("`flynn login https://…` takes the address of a login server")
+            .hint("`flynn user invite --admin YOUR-ADDRESS` prints a link that gives you an account")
     })?;
-    Ok((Issuer::parse(url)?, Some(cluster.clone())))
+    Ok(with_own_issuer(cluster, &Issuer::parse(&format!("https://{}", site.domain))?))
+}
+
+fn cluster_of_issuer(config: &Config, issuer: &Issuer) -> Cluster {
+    let is_issuer = |url: &str| Issuer::parse(url).is_ok_and(|parsed| parsed == *issuer);
+    if let Some(cluster) = config.clusters.iter().find(|cluster| is_issuer(&cluster.oauth_url)) {
+        return cluster.clone();
+    }
+
+    // The first administrator has usually added the cluster with its key before.
+    for cluster in &config.clusters {
+        let sites = ["dashboard", "flynn-dashboard"].map(|name| cluster.controller_url.replacen("controller", name, 1));
+        if sites.iter().any(|site| is_issuer(site)) {
+            return with_own_issuer(cluster, issuer);
+        }
+    }
+    Cluster { oauth_url: issuer.to_string(), ..Cluster::default() }
+}
+
+fn with_own_issuer(cluster: &Cluster, issuer: &Issuer) -> Cluster {
+    Cluster { oauth_url: issuer.to_string(), oauth_trust: TRUST_BY_PIN.to_owned(), ..cluster.clone() }
 }
 
 /// Logs in through a local browser, or with a code that the user types.
@@ -159,7 +190,7 @@ fn check(url: &str) -> Result<(), Failure> {
     Err(Failure::new(format!("{url:?} is not a controller URL: it must start with {CONTROLLER_URL_PREFIX}")))
 }
 
-fn cluster(issuer: &Issuer, audience: Audience, arguments: &Arguments) -> Result<Cluster, Failure> {
+fn new_cluster(login: Cluster, audience: Audience, arguments: &Arguments) -> Result<Cluster, Failure> {
     check(&audience.url)?;
     let domain = audience.url.strip_prefix(CONTROLLER_URL_PREFIX).unwrap_or_default();
     let default_name = if audience.name.is_empty() { domain.to_owned() } else { audience.name };
@@ -172,7 +203,9 @@ fn cluster(issuer: &Issuer, audience: Audience, arguments: &Arguments) -> Result
     };
     Ok(Cluster {
         name,
-        oauth_url: issuer.to_string(),
+        oauth_url: login.oauth_url,
+        tls_pin: if login.oauth_trust.is_empty() { String::new() } else { login.tls_pin },
+        oauth_trust: login.oauth_trust,
         git_url: format!("https://git.{domain}"),
         image_url: format!("https://images.{domain}"),
         controller_url: audience.url,

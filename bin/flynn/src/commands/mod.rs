@@ -27,6 +27,7 @@ mod login;
 mod maintenance;
 mod meta;
 mod open;
+mod people;
 mod port_forward;
 mod provider;
 mod ps;
@@ -45,6 +46,7 @@ mod volume;
 
 use std::pin::Pin;
 
+use people::{access, audit, logout, team, token, user, whoami};
 pub(crate) use version::own_version;
 
 use crate::context::Context;
@@ -83,6 +85,8 @@ macro_rules! command {
 pub(crate) const ALL: &[Command] = &[
     command!("cluster", cluster),
     command!("login", login),
+    command!("logout", logout),
+    command!("whoami", whoami),
     command!("create", create),
     command!("delete", delete),
     command!("rename", rename),
@@ -121,6 +125,11 @@ pub(crate) const ALL: &[Command] = &[
     command!("volume", volume),
     command!("export", export),
     command!("import", import),
+    command!("user", user),
+    command!("team", team),
+    command!("access", access),
+    command!("token", token),
+    command!("audit", audit),
     command!("completion", completion),
     command!("version", version),
     command!("help", help),

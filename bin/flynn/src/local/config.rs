@@ -11,6 +11,8 @@ pub(crate) struct Cluster {
     pub(crate) name: String,
     /// The OAuth issuer. If set, tokens are used instead of the key.
     pub(crate) oauth_url: String,
+    /// `pin` if the cluster is its own issuer, so that its pin also holds for logins and tokens.
+    pub(crate) oauth_trust: String,
     pub(crate) dashboard_url: String,
     pub(crate) key: Secret,
     /// Base64 of the SHA-256 of the server's certificate.
@@ -35,9 +37,10 @@ impl std::fmt::Debug for Cluster {
 type Field = (&'static str, bool, fn(&Cluster) -> &str, fn(&mut Cluster, String));
 
 /// In the order of existing files.
-const FIELDS: [Field; 9] = [
+const FIELDS: [Field; 10] = [
     ("Name", true, |cluster| &cluster.name, |cluster, text| cluster.name = text),
     ("OAuthURL", false, |cluster| &cluster.oauth_url, |cluster, text| cluster.oauth_url = text),
+    ("OAuthTrust", false, |cluster| &cluster.oauth_trust, |cluster, text| cluster.oauth_trust = text),
     ("DashboardURL", false, |cluster| &cluster.dashboard_url, |cluster, text| cluster.dashboard_url = text),
     ("Key", false, |cluster| cluster.key.expose(), |cluster, text| cluster.key = text.into()),
     ("TLSPin", false, |cluster| &cluster.tls_pin, |cluster, text| cluster.tls_pin = text),

@@ -23,6 +23,7 @@ pub(super) struct Endpoints {
     pub(super) authorization_endpoint: String,
     pub(super) token_endpoint: String,
     audiences_endpoint: String,
+    revocation_endpoint: String,
 }
 
 /// A cluster that the user may access.
@@ -61,12 +62,13 @@ pub(crate) struct Session {
 
 impl Session {
     /// Stores tokens below `directory`, the client's data directory.
-    pub(crate) fn new(issuer: Issuer, directory: &Path) -> Self {
+    pub(crate) fn new(issuer: Issuer, pin: Option<[u8; 32]>, directory: &Path) -> Self {
         let path = directory
             .join("tokens")
             .join(crate::local::file_name(&issuer.host()))
             .join(format!("{}.json", crate::local::file_name(issuer.client_id())));
-        let http = Client::new(&format!("https://{}", issuer.host()));
+        let base = format!("https://{}", issuer.host());
+        let http = pin.map_or_else(|| Client::new(&base), |pin| Client::with_pin(&base, pin));
         Self { issuer, path, http }
     }
 
@@ -111,6 +113,22 @@ impl Session {
         Ok(response.audiences)
     }
 
+    /// Forgets the tokens, and then ends the login at an issuer that supports this (RFC 7009).
+    pub(crate) async fn log_out(&self) -> Result<(), OauthError> {
+        let file = self.file(TokenFile::open)?;
+        let tokens = self.file(|_| file.read())?;
+        self.file(|_| file.write(&Tokens::default()))?;
+        if tokens.refresh_token.expose().is_empty() {
+            return Ok(());
+        }
+
+        let endpoint = self.endpoints().await?.revocation_endpoint;
+        if !endpoint.is_empty() {
+            self.request_tokens(&endpoint, &[("token", tokens.refresh_token.expose())]).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn endpoints(&self) -> Result<Endpoints, OauthError> {
         Ok(self.http.get_json(&self.issuer.metadata()).await?)
     }
@@ -152,7 +170,9 @@ impl Session {
         let request = request.map_err(|err| OauthError::InvalidResponse(err.to_string()))?;
         let response = self.http.send_as_is(request, MAX_RESPONSE_BYTES).await?;
         if response.status() == StatusCode::OK {
-            return serde_json::from_slice(response.body()).map_err(|err| OauthError::InvalidResponse(err.to_string()));
+            // The response to a revocation may be empty.
+            let body: &[u8] = if response.body().is_empty() { b"{}" } else { response.body() };
+            return serde_json::from_slice(body).map_err(|err| OauthError::InvalidResponse(err.to_string()));
         }
         let ErrorResponse { error, error_description } = serde_json::from_slice(response.body()).unwrap_or_default();
         Err(match (error.as_str(), error_description.as_str()) {

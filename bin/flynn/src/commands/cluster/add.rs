@@ -9,6 +9,9 @@ use crate::usage::Arguments;
 
 /// Nothing is saved unless all steps succeed.
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.value("<key>").is_none() && context::variable(context::TOKEN_VARIABLE).is_none() {
+        return Err(Failure::new("missing <key>: give the cluster's key after its domain, or a token in FLYNN_TOKEN"));
+    }
     let cluster = cluster(arguments);
     let mut config = context.config()?;
     config.add(cluster.clone(), arguments.has("--force"))?;

@@ -40,6 +40,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             *url = format!("{prefix}{domain}");
         }
     }
+    if !changed.oauth_trust.is_empty() && changed.oauth_url.contains(&format!("dashboard.{old}/")) {
+        changed.oauth_url =
+            changed.oauth_url.replacen(&format!("dashboard.{old}/"), &format!("dashboard.{domain}/"), 1);
+        output::message("People now log in at the new domain. Run `flynn login` again.");
+    }
     let certificate = migrated.tls_cert.unwrap_or_default();
     if !changed.tls_pin.is_empty() {
         changed.tls_pin = certificate.pin;

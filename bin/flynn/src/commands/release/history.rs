@@ -38,7 +38,7 @@ pub(super) fn print(entries: &[HistoryEntry], as_json: bool) -> Result<(), Failu
     if as_json {
         return output::print_json(&entries);
     }
-    let mut table = Table::with_header(["RELEASE", "STATUS", "DESCRIPTION", "CREATED", "ID"]);
+    let mut table = Table::with_header(["RELEASE", "STATUS", "DESCRIPTION", "CREATED", "ID", "AUTHOR"]);
     let now = Utc::now();
     for entry in entries {
         let style = match entry.status {
@@ -53,6 +53,7 @@ pub(super) fn print(entries: &[HistoryEntry], as_json: bool) -> Result<(), Failu
             entry.description.as_str().into(),
             age(entry.created_at.unwrap_or_default(), now).into(),
             entry.release_id.as_str().into(),
+            entry.author.as_str().into(),
         ]);
     }
     table.print()
