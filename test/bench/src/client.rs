@@ -39,7 +39,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 }
 
 /// Runs a command that must succeed, and returns its duration in milliseconds.
-fn time(mut command: Command) -> anyhow::Result<f64> {
+pub(crate) fn time(mut command: Command) -> anyhow::Result<f64> {
     let started_at = Instant::now();
     let output = command.output().context("run a command")?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));

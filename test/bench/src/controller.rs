@@ -40,19 +40,20 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 }
 
 /// `flynn-system controller` as a process, without a cluster around it.
-struct Controller {
+pub(crate) struct Controller {
     process: Child,
     url: String,
 }
 
 impl Controller {
-    fn start() -> anyhow::Result<Self> {
+    pub(crate) fn start() -> anyhow::Result<Self> {
         let database = runtime().block_on(Database::empty()).options();
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let mut command = Command::new(flynn_harness::system_program()?);
         command.arg("controller").env("AUTH_KEY", KEY).env("PORT", port.to_string());
         command.env("PGHOST", database.get_socket().context("the database has a folder")?);
         command.env("PGUSER", database.get_username()).env("PGDATABASE", database.get_database().unwrap_or_default());
+        command.env("DEFAULT_ROUTE_DOMAIN", "example.com");
         // The controller logs every request.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = command.spawn().context("start the controller")?;
@@ -64,7 +65,7 @@ impl Controller {
         Ok(controller)
     }
 
-    fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> Client {
         Client::new(&self.url).with_basic_auth(KEY)
     }
 }

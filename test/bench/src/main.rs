@@ -23,6 +23,7 @@ mod many_jobs;
 mod memory;
 mod network;
 mod page;
+mod people;
 mod platform;
 mod poll;
 mod push;
@@ -56,7 +57,7 @@ struct Cli {
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
     /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, recovery, cold-start,
-    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, router, or parts of the router:
+    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, router, or parts of the router:
     /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
     /// dockerfiles
     only: Vec<String>,
@@ -84,6 +85,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("docker", docker::measure),
     ("logs", logs::measure),
     ("client", client::measure),
+    ("people", people::measure),
     ("router-memory", router::idle_websockets),
     ("router-http", router::http),
     ("router-tls", router::tls),

@@ -132,7 +132,7 @@ impl Host<'_> {
         }
         std::fs::write(dir.join("etc/hostname"), format!("{}\n", own.id))?;
         // Include the names of a development cluster, which a real one has in DNS.
-        let names = ["controller", "git", "images"].map(|name| format!("{name}.demo.localhost")).join(" ");
+        let names = ["controller", "dashboard", "git", "images"].map(|name| format!("{name}.demo.localhost")).join(" ");
         std::fs::write(dir.join("etc/hosts"), format!("127.0.0.1 localhost\n{} {} {names}\n", own.ip, own.id))?;
         // Without an uplink, no name server is reachable.
         let servers = record.uplink.map(|_| format!("nameserver {}\n", uplink::NAME_SERVER));

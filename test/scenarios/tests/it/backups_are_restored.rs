@@ -72,6 +72,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     succeeds(&user, &["-a", "site", "scale", "web=2"]);
     succeeds(&user, &["-a", "site", "route", "add", "http", "-s", "site-web", "www.site.test"]);
     site.run("flynn cron add @yearly echo report; flynn route add http --basic-auth ann:s3cret staff.site.test");
+    site.run("flynn team create web; flynn access move web; flynn access protect; flynn token create deployer");
     site.run("flynn resource add postgres --as BIRDS; flynn pg psql --resource BIRDS -- -c 'CREATE TABLE owls ()'");
     let backup = platform.cluster.dir().join("cluster.tar");
     succeeds(&user, &["cluster", "backup", "-q", "--file", backup.to_str().unwrap()]);
@@ -181,6 +182,8 @@ fn into_another_cluster(backup: &Path, site: &Repository<'_>) {
     let moved = Repository::new(&platform, &user, "moved");
     moved.run(&format!("git pull -q {}; flynn -a site remote add -y", site.dir().display()));
     assert_contains(&moved.run("flynn cron; flynn releases"), &["echo report", "Set COLOUR"]);
+    let access = moved.run("flynn access; flynn token; flynn audit --team web --since 1d");
+    assert_contains(&access, &["protected app site belongs to the team web", " deployer ", "Create the token"]);
     moved.run("flynn pg psql --resource BIRDS -- -c 'TABLE owls'");
     assert_contains(&fetch(&platform, "staff.site.test").unwrap_err(), &["401"]);
     moved.commit("index.html", "moved\n");

@@ -65,7 +65,7 @@ flynn run ls /
 const DOCKERFILE: &str = "FROM BASE AS build
 USER root
 ARG WORD=packed
-RUN echo installing; echo once >/installed
+RUN read _ root _ </proc/self/uid_map; echo \"root is $root.\"; echo installing; echo once >/installed
 COPY pages /out
 RUN --mount=type=secret,id=KEY,env=KEY read page </out/index.html; read once </installed; \\
     echo \"$page $WORD $once by $(id -u), $COLOUR $KEY\" >/out/index.html
@@ -82,12 +82,17 @@ pub(crate) fn a_dockerfile_is_built(platform: &Platform, user: &User<'_>) {
     shop.commit(".dockerignore", "**/notes\n");
     shop.commit("Dockerfile", &DOCKERFILE.replace("BASE", &format!("http://{address}/base")));
     shop.run("flynn create shop; flynn env set WORD=built KEY=hidden");
+    let remedy = format!("flynn cluster network allow {}", platform.cluster.host(0).ip());
+    assert_contains(&shop.refused("git push flynn main"), &[&remedy]);
+    shop.run(&remedy);
     let output = shop.run(&format!("cd ../image; ADDRESS={address}; {REGISTRY}{PUSHES}"));
     let [refused, interrupted, first, second, pulled] = output.split("====\n").collect::<Vec<_>>()[..] else {
         panic!("{output}")
     };
     assert_contains(refused, &["without a login: `flynn docker set-login", "refused"]);
     assert_contains(interrupted, &["installing", "hang0ing"]);
+    let root_of_jobs = shop.run("flynn run sh -c 'read _ root _ </proc/self/uid_map; echo root is $root.'");
+    assert_contains(interrupted, &[root_of_jobs.trim()]);
     assert!(!first.contains("installing"), "what was done before an interruption is not done again: {first}");
     let steps = ["done by an earlier build", "-----> COPY --from=build", "files are new or changed", "deployed"];
     assert_contains(first, &steps);

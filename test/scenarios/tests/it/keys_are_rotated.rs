@@ -26,7 +26,6 @@ fn an_operator_brings_a_certificate_and_changes_the_key_by_hand() {
 
     let (old, new) = (shell.run("flynn -a controller env get AUTH_KEY").trim().to_owned(), "5e8c1f0a".repeat(4));
     shell.run(&format!("flynn -a controller env set AUTH_KEY={new},{old}"));
-    shell.run(&format!("for app in gitreceive taffy; do flynn -a $app env set CONTROLLER_KEY={new}; done"));
     shell.run(&format!("sed -i s/{old}/{new}/ ~/.flynnrc; flynn -a controller env set AUTH_KEY={new}"));
     assert_eq!(platform.api(Method::GET, "/apps", None).unwrap().status, StatusCode::UNAUTHORIZED);
     shell.run("git push -q flynn main; flynn route add http new.demo.localhost");
@@ -53,6 +52,8 @@ pub(crate) fn the_certificate_is_replaced(platform: &Platform, user: &User<'_>) 
 pub(crate) fn the_key_is_replaced(platform: &Platform, user: &User<'_>) {
     let shell = Repository::new(platform, user, "key");
     let old = shell.run("flynn -a controller env get AUTH_KEY");
+    // Components of earlier releases hold the key, and get the new one before the old one is withdrawn.
+    shell.run(&format!("flynn -a gitreceive env set CONTROLLER_KEY={old}"));
     shell.run(&format!("flynn -a tools env set TOKEN={old}"));
     let mut interrupted = user.start(["cluster", "rotate-key"]).unwrap();
     while interrupted.line().unwrap() != "giving it to gitreceive" {}
@@ -64,9 +65,7 @@ pub(crate) fn the_key_is_replaced(platform: &Platform, user: &User<'_>) {
     let new = shell.run("flynn -a controller env get AUTH_KEY");
     assert_contains(&output, &[&format!("The key is now {}.", new.trim()), "tools still has the old key"]);
     assert_eq!(platform.api(Method::GET, "/apps", None).unwrap().status, StatusCode::UNAUTHORIZED);
-    for app in ["router", "gitreceive", "taffy"] {
-        assert_eq!(shell.run(&format!("flynn -a {app} env get CONTROLLER_KEY")), new);
-    }
+    assert_eq!(shell.run("flynn -a gitreceive env get CONTROLLER_KEY"), new);
     // Scheduler, worker and router still obey.
     shell.run(&format!("flynn -a shop env set A=1; flynn -a shop route add http new.demo.localhost; {GIT_WORKS}"));
     platform.wait_for_response("new", "shop", CHANGE_TIMEOUT).unwrap();

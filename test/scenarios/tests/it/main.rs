@@ -56,6 +56,7 @@ mod servers_are_checked;
 mod servers_are_installed;
 mod streams_survive_restarts;
 mod survivors_recover;
+mod teams_share_a_cluster;
 mod the_production_guide_works;
 mod three_hosts_are_one_cluster;
 mod users_push_code;

@@ -70,6 +70,20 @@ fn volumes_and_databases_are_adopted(diary: &Repository<'_>) {
     }
 }
 
+/// The earlier client sends a token in the place of its key.
+fn tokens_and_accounts_are_available(repository: &Repository<'_>) {
+    repository.run("flynn access | grep 'team default'; flynn-host admin-link | grep https://dashboard.");
+    assert!(
+        !repository.run("for app in router gitreceive taffy; do flynn -a $app env; done").contains("CONTROLLER_KEY")
+    );
+    let output = repository.run(
+        "token=$(flynn token create --actions reveal,run old-client)
+         sed s/$(flynn -a controller env get AUTH_KEY)/$token/ ~/.flynnrc >../limited; export FLYNNRC=$PWD/../limited
+         ../old-flynn export -q -f ../shop.tar; ../old-flynn pg psql -- -c 'TABLE orders'; ../old-flynn -a postgres env",
+    );
+    assert!(output.contains("4711") && !output.contains("PGPASSWORD"), "{output}");
+}
+
 fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
     repository.commit("index.html", content);
     repository.run("git push flynn main");
@@ -131,6 +145,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     .unwrap();
     deploy(&servers, &repository, "after");
     volumes_and_databases_are_adopted(&diary);
+    tokens_and_accounts_are_available(&repository);
 
     for host in platform.cluster.hosts() {
         host.kill().unwrap();

@@ -154,7 +154,7 @@ fn a_push_deploys_an_app() {
     let site = Repository::new(&platform, &user, "site");
     site.commit("Procfile", "web: echo no config; exit 3\n");
     assert_contains(&site.run("flynn create site; git ls-remote flynn"), &["Created site"]);
-    let key = "KEY=$(flynn -a gitreceive env get CONTROLLER_KEY)";
+    let key = "KEY=$(flynn -a controller env get AUTH_KEY)";
     let responses = site.run(&format!("ADDRESS={}; {key}{REQUESTS}", platform.cluster.host(0).ip()));
     assert_eq!(responses, EXPECTED_RESPONSES);
     let expected = "The push must include a change to the master or main branch to be deployed.";
@@ -221,11 +221,14 @@ fn a_deployment_continues_without_its_push(platform: &Platform, site: &Repositor
 
 /// Deploys a submodule, and code fetched from a URL. Both use this app's own repository.
 fn code_is_fetched_from_elsewhere(platform: &Platform, site: &Repository<'_>) {
-    let key = site.run("flynn -a gitreceive env get CONTROLLER_KEY");
+    let key = site.run("flynn -a controller env get AUTH_KEY");
     let url = format!("http://x:{}@gitreceive.discoverd:5000/site.git", key.trim());
     site.run("git switch -qc nested; mkdir own; git update-index --add --cacheinfo 160000,$(git rev-parse one),own");
     std::fs::write(site.dir.join(".gitmodules"), format!("[submodule \"own\"]\npath = own\nurl = {url}\n")).unwrap();
     site.run("git add .gitmodules; git commit -qm nested; flynn create -r '' fetched");
+    let refused = site.refused("git push $(git remote get-url flynn | sed s/site/fetched/) nested:main");
+    assert_contains(&refused, &["cannot fetch from gitreceive.discoverd: the network rules keep fetched away"]);
+    assert_eq!(platform.api(Method::PUT, "/network/public-services/gitreceive", None).unwrap().status, StatusCode::OK);
     assert_contains(&site.run("git push $(git remote get-url flynn | sed s/site/fetched/) nested:main"), &["deployed"]);
     assert_eq!(platform.get("fetched", "/own/index.html").unwrap().text(), "one\n");
     let fetched =
