@@ -41,7 +41,7 @@ pub use jobs::{counting_job, shell, with_service, with_volume};
 pub use lines::check_numbered;
 pub use load::{Failure, Load, under_load, under_load_via};
 pub use node::{Node, Output, SETTLE_TIMEOUT};
-pub use platform::{CHANGE_TIMEOUT, Platform, Response, server};
+pub use platform::{CHANGE_TIMEOUT, KEY, Platform, Response, server};
 pub use register_writers::with_register_writers;
 pub use report::{HostRow, PeerRow, Report, Warning};
 pub use resources::Resources;

@@ -18,7 +18,7 @@ use crate::{block_on, image, system_images};
 /// The cluster's domain.
 const DOMAIN: &str = "demo.localhost";
 /// Key of the cluster's API.
-const KEY: &str = "0123456789abcdef0123456789abcdef";
+pub const KEY: &str = "0123456789abcdef0123456789abcdef";
 /// How long a change of a formation may take.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout of a request through a router, whose backend may have lost power.

@@ -201,7 +201,12 @@ pub(crate) fn components_change_only_their_own_service_and_see_only_the_keys_the
         let admitted: Vec<_> = services.iter().copied().filter(is_admitted).collect();
         let starts_jobs = ["controller", "controller-scheduler"].contains(&own);
         assert_eq!(admitted, if starts_jobs { services.clone() } else { vec![own] }, "{output}");
-        assert_eq!(output.contains("AUTH_KEY"), ["controller", "status"].contains(&app), "{own}: {output}");
+        assert_eq!(
+            output.contains("AUTH_KEY"),
+            ["controller", "gitreceive", "status"].contains(&app),
+            "{own}: {output}"
+        );
+        assert_eq!(output.contains(flynn_scenarios::KEY), starts_jobs, "{own}: {output}");
     }
 }
 

@@ -54,7 +54,7 @@ fn parts_of_the_platform_stay(shell: &Repository<'_>) {
         ("flynn -a blobstore meta unset flynn-system-app", "must stay a system app"),
         ("flynn -a blobstore resource remove postgres", "needs its database"),
         (
-            "flynn -a controller route remove $(flynn -a controller route | grep -o 'http/[0-9a-f-]*')",
+            "flynn -a controller route remove $(flynn -a controller route | grep -v dashboard | grep -o 'http/[0-9a-f-]*')",
             "needs its route",
         ),
         ("git push https://git.demo.localhost/router.git main", "needs the process type app"),
