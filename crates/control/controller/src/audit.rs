@@ -3,7 +3,7 @@
 //! The entry is local to the request's task, so every `Change` commits it without the handler's help. Outside of a request,
 //! the functions of this module do nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +26,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bounds the space that strangers can fill. Further refusals go only to the controller's own log.
 const MAX_ANONYMOUS_REFUSALS: u32 = 60;
 const REFUSAL_WINDOW: Duration = Duration::from_secs(60);
+const REPEAT_WINDOW: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
     static DRAFT: Arc<Mutex<Draft>>;
@@ -58,6 +59,22 @@ impl RefusalLimiter {
         let (_, count) = window.get_or_insert((Instant::now(), 0));
         *count += 1;
         *count <= MAX_ANONYMOUS_REFUSALS
+    }
+}
+
+/// Remembers the requests for lists that were recorded a moment ago.
+#[derive(Default)]
+pub(crate) struct RepeatFilter(Mutex<BTreeMap<[String; 3], Instant>>);
+
+impl RepeatFilter {
+    fn is_repeat(&self, entry: &AuditEntry) -> bool {
+        let mut recent = self.0.lock();
+        recent.retain(|_, recorded| recorded.elapsed() < REPEAT_WINDOW);
+
+        let key = [entry.address.clone(), entry.request.clone(), entry.description.clone()];
+        let is_repeat = recent.contains_key(&key);
+        recent.entry(key).or_insert_with(Instant::now);
+        is_repeat
     }
 }
 
@@ -162,5 +179,11 @@ pub(crate) async fn write_reveal(api: &ApiState, names: BTreeSet<String>) -> Res
     let mut draft = with(|draft| draft.clone());
     draft.entry.kind = AuditKind::Reveal;
     draft.entry.description = format!("Reveal {}", Vec::from_iter(names).join(", "));
+
+    // During a drain or an update, the daemons read all formations several times a second.
+    let is_polling = draft.entry.actor == crate::auth::CLUSTER_KEY && draft.app_id.is_none();
+    if is_polling && api.repeats.is_repeat(&draft.entry) {
+        return Ok(());
+    }
     draft.write_alone(api).await
 }

@@ -27,6 +27,7 @@ pub(crate) struct Inner {
     pub(crate) discoverd: Option<Discoverd>,
     pub(crate) health_check: HealthCheck,
     pub(crate) refusals: audit::RefusalLimiter,
+    pub(crate) repeats: audit::RepeatFilter,
     /// Wakes the task that publishes the owners of services.
     pub(crate) services_changed: tokio::sync::Notify,
     /// Wakes the task that runs scheduled jobs.
@@ -61,6 +62,7 @@ impl ApiState {
             discoverd,
             health_check,
             refusals: Default::default(),
+            repeats: Default::default(),
             services_changed: Default::default(),
             schedules_changed: Default::default(),
             shutdown,

@@ -74,7 +74,8 @@ async fn attempt(address: SocketAddr) -> io::Result<MonitoredStream> {
     let _ = stream.set_nodelay(true); // only an optimization
     // Detects a dead peer after 4 + 3 × 2 s, also on streams. Its service registrations expire at about the same time.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(2));
-    SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(3))?;
+    // Wine and Windows before 10 (1703) refuse the number of retries.
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(3));
     Ok(MonitoredStream::new(stream, ACK_TIMEOUT))
 }
 

@@ -50,3 +50,15 @@ async fn nothing_is_changed_or_revealed_without_its_entry() {
     company.controller.get("/apps/unseen").await.not_found();
     company.controller.get("/apps/shop/release").await.json::<Release>();
 }
+
+#[tokio::test]
+async fn a_daemon_that_polls_a_list_gets_one_entry() {
+    let company = Company::new().await;
+
+    for _ in 0..3 {
+        company.controller.get("/releases").await.json::<Value>();
+    }
+
+    let entries = company.audit("kind=reveal").await;
+    assert_eq!(entries.iter().filter(|entry| entry.request == "GET /releases").count(), 1);
+}
