@@ -46,8 +46,10 @@ impl DeployRequest {
         let source = dir.join("source.tar");
         let clone = dir.join("clone");
         std::fs::create_dir(&clone)?;
-        let commit = export_commit::fetch(origin, &clone, config.remote_access(None)).await?;
-        export_commit::write(&GitLocation::in_dir(&clone), &commit, &source, config.remote_access(None)).await?;
+        // Only administrators start a fetching job. A rebuild takes the address from a release, which developers can write.
+        let access = config.remote_access(job.is_empty().then_some(app));
+        let commit = export_commit::fetch(origin, &clone, access).await?;
+        export_commit::write(&GitLocation::in_dir(&clone), &commit, &source, access).await?;
         let Origin { url, branch, revision } = origin;
         let changes = Changes::for_git(&[
             (next_release::CLONE_URL, url),

@@ -106,14 +106,22 @@ impl PlatformGuard {
     }
 
     /// Refuses to take away the last route to the controller.
-    pub(super) async fn check_route_removal(self, sql: &mut PgConnection, app: &App, route: &Route) -> Result<()> {
+    pub(super) async fn check_route_removal(
+        self,
+        api: &ApiState,
+        sql: &mut PgConnection,
+        app: &App,
+        route: &Route,
+    ) -> Result<()> {
         let Some(part) = self.protected(sql, app).await? else { return Ok(()) };
         // Any other route can be added again.
         if route.service != "controller" {
             return Ok(());
         }
 
-        let routes = store::route::list(sql, Some(&route.parent_ref)).await?;
+        // Clients cannot reach the API by the dashboard's route.
+        let mut routes = store::route::list(sql, Some(&route.parent_ref)).await?;
+        routes.retain(|other| !api.config.dashboard_domains().contains(&other.domain));
         if routes.iter().any(|other| other.id != route.id && other.service == route.service) {
             return Ok(());
         }

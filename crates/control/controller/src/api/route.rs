@@ -181,7 +181,7 @@ async fn update(
         return Err(Error::NotFound);
     }
     if input.service != old.service {
-        guard.check_route_removal(change.sql(), &app, &old).await?;
+        guard.check_route_removal(&api, change.sql(), &app, &old).await?;
     }
     // Sending back a route as it was read must not turn the managed certificate into the route's own.
     let automatic = managed_certificate::presented(change.sql(), &old).await?;
@@ -247,7 +247,7 @@ async fn delete(
     let mut change = api.change().await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), &app, &kind, &id).await?;
-    guard.check_route_removal(change.sql(), &app, &route).await?;
+    guard.check_route_removal(&api, change.sql(), &app, &route).await?;
     if store::route::has_dependents(change.sql(), &route).await? {
         return Err(crate::error::invalid("", "Route has dependent routes"));
     }
