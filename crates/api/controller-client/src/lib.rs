@@ -11,6 +11,7 @@
 mod access;
 mod acme;
 mod attachments;
+mod builds;
 mod client;
 mod commands;
 mod databases;
@@ -20,6 +21,7 @@ mod feed;
 mod history;
 mod last_output;
 mod manage;
+mod monitoring;
 mod network;
 mod routes;
 mod running_jobs;

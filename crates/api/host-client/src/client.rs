@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flynn_http_client::{ClientError, Download, Follow, path_segment};
+use flynn_http_client::{ClientError, Download, Follow, path_segment, with_query};
 use flynn_types::host::{
     ActiveJob, Command, DiscoverdConfig, DrainRequest, HostStats, HostStatus, Job, JobEvent, JobStats, JobsStats,
     NetworkConfig, Port, ProviderSpec, PullCoordinate, ResourceCheck, SNAPSHOT_STREAM_MIME, SinkInfo, SnapshotHave,
     VolumeEvent, VolumeInfo, Webhook,
 };
+use flynn_types::log_search::{LogPage, LogQuery};
+use flynn_types::metrics::{SeriesQuery, SeriesSet};
 use flynn_types::router::StreamEvent;
 use futures_util::Stream;
 use http::{HeaderMap, HeaderValue, Method, header};
@@ -66,6 +68,14 @@ impl Client {
 
     pub async fn job(&self, id: &str) -> Result<ActiveJob, ClientError> {
         self.http.get_json(&job_path(id, "")).await
+    }
+
+    pub async fn metrics(&self, query: &SeriesQuery) -> Result<SeriesSet, ClientError> {
+        self.http.get_json(&with_query("/host/metrics", query)).await
+    }
+
+    pub async fn search_log(&self, app_id: &str, query: &LogQuery) -> Result<LogPage, ClientError> {
+        self.http.get_json(&with_query(&format!("/host/logs/{}", path_segment(app_id)), query)).await
     }
 
     /// Accepts and starts a job; its `id` must be set. Returns before it runs.

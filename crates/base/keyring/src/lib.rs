@@ -20,7 +20,17 @@ pub const PREFIX: &str = "flynn:encrypted:";
 /// Stands for the id before text that only looks encrypted.
 const NO_KEY: &str = "none";
 /// Fields that hold a private key, wherever they are in a document.
-const KEY_FIELDS: [&str; 6] = ["key", "totp_key", "private_key", "tls_key", "account_key", "eab_hmac_key"];
+const KEY_FIELDS: [&str; 9] = [
+    "key",
+    "totp_key",
+    "private_key",
+    "tls_key",
+    "account_key",
+    "eab_hmac_key",
+    "signing_key",
+    "secret_target",
+    "smtp_password",
+];
 
 /// Parsed from 64 hex digits.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,66 +1,23 @@
 //! People, teams, roles, tokens and the audit log.
 
-use std::fmt;
-use std::str::FromStr;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha512_256};
 
+pub use crate::named::UnknownName;
+use crate::named::named;
 use crate::time::GoTime;
 
 /// The team of apps that were created without one.
 pub const DEFAULT_TEAM: &str = "default";
 /// Stands for a secret that the caller may not see. A variable that is sent back with this value keeps its present one.
 pub const HIDDEN: &str = "[hidden]";
+/// A request with the value `hidden` in this header gets no secrets, so the audit log has no reading to record.
+pub const SECRETS_HEADER: &str = "flynn-secrets";
 /// The start of every token that the controller issues, by which secret scanners recognise one.
 pub const TOKEN_PREFIX: &str = "flynn_";
 /// A component that acts for somebody names them in this header, and their address in `X-Forwarded-For`.
 pub const AUTHOR_HEADER: &str = "flynn-author";
-
-/// A word that names no role, or no action.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is unknown: use one of {choices}")]
-pub struct UnknownName {
-    text: String,
-    choices: String,
-}
-
-/// Declares an enum whose variants have one name on the wire, in the database and on the command line.
-macro_rules! named {
-    ($(#[$doc:meta])* $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-        pub enum $type {
-            $($(#[$variant_doc])* #[serde(rename = $name)] $variant,)*
-        }
-
-        impl $type {
-            pub fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)*
-                }
-            }
-        }
-
-        impl fmt::Display for $type {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(self.as_str())
-            }
-        }
-
-        impl FromStr for $type {
-            type Err = UnknownName;
-
-            fn from_str(text: &str) -> Result<Self, UnknownName> {
-                match text {
-                    $($name => Ok(Self::$variant),)*
-                    _ => Err(UnknownName { text: text.to_owned(), choices: [$($name),*].join(", ") }),
-                }
-            }
-        }
-    };
-}
 
 named! {
     /// Each role includes the ones before it.

@@ -5,6 +5,8 @@
 //! between a build job and its receiver, [`image`] for artifacts and manifests, [`init`] for the protocol between
 //! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
 //! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to, [`access`] for people.
+//! [`overview`], [`metrics`], [`log_search`], [`report`] and [`notification`] show how apps and clusters are doing, and
+//! [`source`] has the builds that need no client.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -24,12 +26,19 @@ pub mod host;
 pub mod id;
 pub mod image;
 pub mod init;
+pub mod log_search;
+pub mod metrics;
+mod named;
 pub mod network;
+pub mod notification;
+pub mod overview;
+pub mod report;
 pub mod resource;
 pub mod roster;
 pub mod router;
 pub mod secret;
 pub mod sirenia;
+pub mod source;
 pub mod sse;
 pub mod status;
 pub mod time;

@@ -69,6 +69,11 @@ pub struct Client {
     retry_period: Duration,
 }
 
+/// Appends the fields of a flat struct to a path, as its query.
+pub fn with_query(path: &str, query: &impl Serialize) -> String {
+    format!("{path}?{}", serde_urlencoded::to_string(query).expect("a struct of plain values"))
+}
+
 /// An id as a segment of a path: everything but letters, digits and `-._~:` is escaped (RFC 3986 section 3.3).
 pub fn path_segment(text: &str) -> String {
     use std::fmt::Write as _;

@@ -11,6 +11,8 @@ use crate::time::GoTime;
 
 /// Keys of [`Release::meta`] with a meaning to the platform.
 pub mod release_meta {
+    /// The kind and the location of code that the platform has fetched, such as `image nginx:1.29`.
+    pub const SOURCE: &str = "build.source";
     /// `true`: made by `git push`; collected when enough newer ones exist.
     pub const GIT: &str = "git";
     /// The commit that was pushed.

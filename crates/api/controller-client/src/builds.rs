@@ -1,0 +1,55 @@
+//! Requests about builds, and about the repositories whose pushes start them.
+
+use flynn_http_client::{ClientError, Follow, path_segment};
+use flynn_types::source::{Build, BuildAssignment, BuildOutput, BuildProgress, Repository, RepositorySettings, Source};
+use http::Method;
+
+use crate::Client;
+use crate::commands::app_path;
+
+impl Client {
+    /// Newest first.
+    pub async fn builds(&self, app: &str) -> Result<Vec<Build>, ClientError> {
+        self.http.get_json(&app_path(app, &["builds"])).await
+    }
+
+    /// Queues a build, which continues without this client.
+    pub async fn create_build(&self, app: &str, source: &Source) -> Result<Build, ClientError> {
+        self.http.send_json(Method::POST, &app_path(app, &["builds"]), source).await
+    }
+
+    pub async fn cancel_build(&self, app: &str, id: &str) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, &app_path(app, &["builds", id])).await
+    }
+
+    /// Follows a build's log from its start. Stop at the item that has `ended`.
+    pub fn follow_build(&self, app: &str, id: &str) -> Follow<BuildOutput> {
+        self.http.follow(&app_path(app, &["builds", id, "log"]))
+    }
+
+    /// Takes the next queued build. For receivers.
+    pub async fn claim_build(&self) -> Result<Option<BuildAssignment>, ClientError> {
+        self.http.send_json(Method::POST, "/builds/claim", &()).await
+    }
+
+    /// Returns whether to cancel the build. For receivers.
+    pub async fn report_build(&self, id: &str, progress: &BuildProgress) -> Result<bool, ClientError> {
+        self.http.send_json(Method::POST, &format!("/builds/{}/progress", path_segment(id)), progress).await
+    }
+
+    pub async fn repository(&self, app: &str) -> Result<Option<Repository>, ClientError> {
+        self.http.get_json(&app_path(app, &["repository"])).await
+    }
+
+    pub async fn connect_repository(
+        &self,
+        app: &str,
+        settings: &RepositorySettings,
+    ) -> Result<Repository, ClientError> {
+        self.http.send_json(Method::PUT, &app_path(app, &["repository"]), settings).await
+    }
+
+    pub async fn disconnect_repository(&self, app: &str) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, &app_path(app, &["repository"])).await
+    }
+}

@@ -1,0 +1,138 @@
+//! Builds as the controller records them, and the repositories whose pushes start builds.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::named::named;
+use crate::time::GoTime;
+
+named! {
+    /// Where the code of a build comes from.
+    SourceKind {
+        /// A git address.
+        #[default]
+        Git = "git",
+        /// An image in a registry.
+        Image = "image",
+        /// An example that is part of the platform: `welcome` or `static`.
+        Example = "example",
+        /// Code that a client has sent. Only the platform records such a build.
+        Push = "push",
+    }
+}
+
+/// The names of the examples, which build without internet.
+pub const EXAMPLES: [&str; 2] = ["welcome", "static"];
+
+/// A POST to this path of a receiver makes it ask the controller for queued builds. It needs no credentials.
+pub const QUEUE_HINT_PATH: &str = "/.well-known/queued-builds";
+
+/// The code to build and deploy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Source {
+    pub kind: SourceKind,
+    /// The git address, the image's reference, or the example's name. An empty git address means the connected repository.
+    pub location: String,
+    /// A branch or tag. Empty means the repository's default branch.
+    pub branch: String,
+}
+
+named! {
+    /// A build has succeeded when its release is deployed.
+    BuildState {
+        #[default]
+        Queued = "queued",
+        Running = "running",
+        Succeeded = "succeeded",
+        Failed = "failed",
+        Cancelled = "cancelled",
+    }
+}
+
+impl BuildState {
+    pub fn has_ended(self) -> bool {
+        !matches!(self, Self::Queued | Self::Running)
+    }
+}
+
+/// A build together with the deployment of its result.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Build {
+    pub id: String,
+    pub app: String,
+    pub source: Source,
+    pub state: BuildState,
+    pub author: String,
+    /// The commit, once it is known.
+    pub revision: String,
+    /// The first line of the commit's message.
+    pub message: String,
+    /// The id of the release, once it is created.
+    pub release: String,
+    pub error: String,
+    pub created_at: GoTime,
+    pub ended_at: Option<GoTime>,
+}
+
+/// An event in the stream of a build's log. `Last-Event-Id` resumes the stream.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BuildOutput {
+    /// Need not end at the end of a line.
+    pub text: String,
+    /// Only the last event has it.
+    pub ended: Option<Build>,
+}
+
+/// A queued build, as the receiver that runs it gets it.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BuildAssignment {
+    pub build: Build,
+    /// The private deploy key, if the source is the connected repository.
+    pub ssh_key: String,
+    pub known_hosts: String,
+}
+
+/// A receiver's report on a build. A build fails when its reports stop.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BuildProgress {
+    /// Counts the reports from 1, so that a repeated one adds its output only once.
+    pub number: i64,
+    pub output: String,
+    pub state: BuildState,
+    pub revision: String,
+    pub message: String,
+    pub release: String,
+    pub error: String,
+}
+
+/// Connects an app to a branch at GitHub, GitLab, Gitea or Forgejo.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RepositorySettings {
+    pub url: String,
+    pub branch: String,
+    /// The lines of `ssh-keyscan` for the git server. With them, a fetch by SSH accepts no other server.
+    pub known_hosts: String,
+}
+
+/// The branch whose pushes deploy an app.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Repository {
+    pub url: String,
+    pub branch: String,
+    pub known_hosts: String,
+    /// The public SSH key that the repository has to accept for reading.
+    pub deploy_key: String,
+    pub webhook_url: String,
+    /// Only the response to a PUT has it. It stays the same until the repository is disconnected.
+    pub webhook_secret: String,
+    pub last_delivery_at: Option<GoTime>,
+    /// The outcome of the last correctly signed request to the webhook.
+    pub last_delivery: String,
+}
