@@ -18,7 +18,7 @@ const WARNING_PERCENTS: [u8; 2] = [80, 90];
 
 /// Publishes the usage of the fuller one of the state's disk and the volumes' pool.
 pub(super) async fn watch(host: Arc<Host>, volumes: VolumeManager, logs: LogMux, settings: Arc<Settings>) {
-    let mut last = DiskUsage { used_percent: 0, is_full: false };
+    let mut last = DiskUsage::default();
     loop {
         let (manager, settings) = (volumes.clone(), Arc::clone(&settings));
         let Ok(usage) = flynn_tasks::blocking(move || measure(&manager, &settings)).await else { return };
@@ -53,8 +53,12 @@ fn measure(volumes: &VolumeManager, settings: &Settings) -> DiskUsage {
 /// Takes the free and the total bytes of each disk; a total of zero is unknown.
 fn usage(disks: [(u64, u64); 2]) -> DiskUsage {
     let disks = || disks.into_iter().filter(|(_, total)| *total > 0);
-    let percent = disks().map(|(free, total)| total.saturating_sub(free) * 100 / total).max().unwrap_or_default();
+    let used = disks().map(|(free, total)| (total.saturating_sub(free), total));
+    let (percent, used_bytes, total_bytes) =
+        used.map(|(used, total)| (used * 100 / total, used, total)).max().unwrap_or_default();
     DiskUsage {
+        used_bytes,
+        total_bytes,
         used_percent: u8::try_from(percent).unwrap_or(100),
         is_full: disks().any(|(free, total)| free < MAX_RESERVE_BYTES.min(total / 20)),
     }

@@ -90,6 +90,7 @@ impl Node {
             volumes: volumes.clone(),
             layers: Arc::new(LayerFetcher::new(client.clone()).with_host_key(settings.auth_key.clone())),
             logs: logs.clone(),
+            metrics_dir: settings.state_dir.join("metrics"),
             network: network_sender.subscribe(),
             discoverd: discoverd_url.subscribe(),
         };
@@ -269,6 +270,11 @@ fn log_config(settings: &Settings) -> MuxConfig {
     if let Some(path) = &settings.options.sink_state {
         config.sink_state.clone_from(path);
     }
+
+    let disk = config.log_dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
+    let tenth = disk.map_or(u64::MAX, |disk| disk.f_blocks * disk.f_frsize / 10);
+    let chosen = settings.options.max_log_megabytes.map(|megabytes| u64::from(megabytes) << 20);
+    config.limits.host_bytes = chosen.unwrap_or(tenth.min(config.limits.host_bytes));
     config
 }
 

@@ -68,6 +68,9 @@ pub(crate) struct Options {
     /// Directory of job logs and the daemon's log
     #[arg(long, value_name = "DIR", default_value = "/var/log/flynn")]
     pub(crate) log_dir: PathBuf,
+    /// Space for the logs of all jobs [default: a tenth of the disk, at most 10240]
+    #[arg(long, value_name = "MB")]
+    pub(crate) max_log_megabytes: Option<u32>,
     /// The daemon's log [default: flynn-host.log in the log directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) log_file: Option<PathBuf>,

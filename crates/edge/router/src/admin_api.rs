@@ -27,6 +27,7 @@ fn endpoints() -> Endpoints<Api> {
         .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
         .route(Method::GET, "/metrics", Allow::Anyone, serve_metrics)
         .route(Method::GET, "/events", Allow::Hosts, events)
+        .route(Method::POST, "/traffic", Allow::Hosts, take_traffic)
 }
 
 /// Returns the endpoints of the router's own API with their callers.
@@ -70,6 +71,10 @@ fn unhealthy_reason(shared: &Shared) -> Option<String> {
     let outage =
         shared.controller_status.disconnected_for().filter(|lost| *lost >= shared.settings.limits.controller_outage)?;
     Some(format!("no controller has answered for {} s: routes may be old", outage.as_secs()))
+}
+
+async fn take_traffic(State(api): State<Api>) -> impl IntoResponse {
+    axum::Json(api.shared.metrics.traffic.take())
 }
 
 async fn serve_metrics(State(api): State<Api>) -> impl IntoResponse {

@@ -46,6 +46,7 @@ pub mod sticky_cookie;
 pub mod table;
 mod tcp_proxy;
 mod tls;
+mod traffic;
 mod validated_route;
 mod watchdog;
 mod worker_context;

@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_telemetry::Metrics;
+use flynn_types::router::Route;
 use http::StatusCode;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+
+use crate::traffic::{AppTraffic, Traffic};
 
 /// Names a route.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -78,6 +81,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) client_aborts: ClientAborts,
     pub(crate) routes: Gauge,
     pub(crate) routes_invalid: Gauge,
+    pub(crate) traffic: Arc<Traffic>,
     requests: Family<ClassLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     in_flight: Family<RouteLabels, Gauge>,
@@ -105,6 +109,7 @@ impl RouterMetrics {
             client_aborts: ClientAborts::new(metrics),
             routes: metrics.gauge("routes", "Routes that are served"),
             routes_invalid: metrics.gauge("routes_invalid", "Routes that cannot be served, see the log"),
+            traffic: Arc::default(),
             requests: Family::default(),
             durations: Family::new_with_constructor(durations),
             in_flight: Family::default(),
@@ -127,10 +132,12 @@ impl RouterMetrics {
     }
 
     /// Returns the metrics of a route, creating them if needed.
-    pub(crate) fn route(&self, id: &str, service: &str) -> RouteMetrics {
+    pub(crate) fn route(&self, id: &str, route: &Route) -> RouteMetrics {
+        let service = route.service.as_str();
         let labels = RouteLabels { route: id.to_owned(), service: service.to_owned() };
         let class = |class| ClassLabels { route: id.to_owned(), service: service.to_owned(), class };
         RouteMetrics(Arc::new(RouteSeries {
+            app: route.parent_ref.strip_prefix("controller/apps/").map(|app| self.traffic.of_app(app)),
             requests: CLASSES.map(|name| self.requests.get_or_create_owned(&class(name))),
             duration: self.durations.get_or_create_owned(&labels),
             in_flight: self.in_flight.get_or_create_owned(&labels),
@@ -159,6 +166,7 @@ pub(crate) struct RouteMetrics(Arc<RouteSeries>);
 
 #[derive(Debug)]
 struct RouteSeries {
+    app: Option<Arc<AppTraffic>>,
     requests: [Counter; 5],
     duration: Histogram,
     in_flight: Gauge,
@@ -185,6 +193,9 @@ impl RouteMetrics {
         let class = usize::from(status.as_u16() / 100).saturating_sub(1);
         if let Some(requests) = self.0.requests.get(class) {
             requests.inc();
+        }
+        if let Some(app) = &self.0.app {
+            app.record(status, elapsed);
         }
         self.0.duration.observe(elapsed.as_secs_f64());
         self.0.received.inc_by(received);

@@ -217,7 +217,7 @@ impl SnapshotBuilder {
             RouteBinding::Http { mount, protocol } => self.mount(&route, mount, protocol),
             RouteBinding::Tcp { port, proxy_header } => {
                 let service = self.service(&route.service);
-                let metrics = self.shared.metrics.route(&id, &route.service);
+                let metrics = self.shared.metrics.route(&id, &route);
                 let tcp = TcpRoute { id: Arc::clone(&id), service, leader: route.leader, proxy_header, metrics };
                 if let Some(other) = self.next.tcp.insert(port, Arc::new(tcp)).filter(|other| other.id != id) {
                     warn!(route_id = %id, other = %other.id, port, "two TCP routes have one port, the newer one gets it");
@@ -252,7 +252,7 @@ impl SnapshotBuilder {
             hsts: route.hsts.as_ref().map(hsts),
             policy,
             app_log,
-            metrics: self.shared.metrics.route(&id, &route.service),
+            metrics: self.shared.metrics.route(&id, route),
         };
         self.next.table.set(&id, mount, Arc::new(http));
     }

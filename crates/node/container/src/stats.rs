@@ -61,6 +61,11 @@ impl Runtime {
         })
     }
 
+    /// Returns the CPU time since the container's start. Unlike [`Self::stats`], this does not begin a new span for the rate.
+    pub fn cpu_nanos(&self, run_dir: &Path) -> Result<u64, StatsError> {
+        Ok(self.usage(run_dir)?.1.cpu_nanos)
+    }
+
     /// Returns the unreclaimable memory in use and the limit, in bytes.
     pub fn memory(&self, run_dir: &Path) -> Result<(u64, u64), StatsError> {
         let config = config(run_dir)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use crate::api::{self, AuthFailureLimiter};
 use crate::config::HostConfig;
 use crate::jobs::{self, AttachGate, JobHandles, JobRegistry, NetworkSlot, Runner, StartQueue};
+use crate::metrics::{self, History};
 use crate::settings::{Settings, SettingsStore};
 use crate::stats::StatsReader;
 use crate::store::{Database, StoreError};
@@ -42,6 +44,8 @@ pub struct HostComponents {
     pub volumes: VolumeManager,
     pub layers: Arc<dyn LayerSource>,
     pub logs: LogMux,
+    /// The folder for the history of metrics.
+    pub metrics_dir: PathBuf,
     /// The cluster network, once it is up.
     pub network: NetworkSlot,
     /// URL of discoverd for containers, once it is up.
@@ -64,8 +68,10 @@ pub trait HostResolver: Send + Sync {
 }
 
 /// The state of the host's fullest disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
+    pub used_bytes: u64,
+    pub total_bytes: u64,
     pub used_percent: u8,
     /// Only the reserve is left.
     pub is_full: bool,
@@ -76,6 +82,7 @@ pub struct Host {
     runner: Arc<Runner>,
     settings: SettingsStore,
     stats_reader: StatsReader,
+    history: History,
     auth_failures: AuthFailureLimiter,
     stopping: AtomicBool,
     disk: Mutex<Option<DiskUsage>>,
@@ -117,6 +124,7 @@ impl Host {
             runner: Arc::new(runner),
             settings,
             stats_reader: StatsReader::default(),
+            history: History::open(&components.metrics_dir, Utc::now().timestamp()),
             auth_failures: AuthFailureLimiter::default(),
             stopping: AtomicBool::new(false),
             disk: Mutex::default(),
@@ -169,6 +177,14 @@ impl Host {
         Identities::local(move |ip| host.caller(ip))
     }
 
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(crate) fn disk_usage(&self) -> Option<DiskUsage> {
+        *self.disk.lock()
+    }
+
     /// Subscribes to future job events.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<JobEvent>> {
         self.runner.registry.subscribe()
@@ -194,6 +210,7 @@ impl Host {
             .tasks
             .spawn(shutdown.clone().run_until_cancelled_owned(jobs::watch_memory(Arc::clone(&self.runner))));
         self.runner.tasks.spawn(shutdown.run_until_cancelled_owned(jobs::delete_expired(Arc::clone(&self.runner))));
+        self.runner.tasks.spawn(metrics::collect(Arc::clone(self)));
         self.runner.restore(&self.config.id, resurrect).await;
     }
 

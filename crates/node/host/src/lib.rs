@@ -16,6 +16,7 @@ mod config;
 mod host;
 mod jobs;
 mod layers;
+mod metrics;
 mod rootfs;
 mod settings;
 mod stats;

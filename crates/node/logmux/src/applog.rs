@@ -11,8 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use flynn_types::id::JobId;
 
-pub(crate) use self::files::{app_key, apps_in, backups_of, log_file_name};
+pub(crate) use self::files::{app_key, app_of_file, apps_in, backups_of, log_file_name};
 use self::files::{count_messages, open_log};
+use crate::archive;
 use crate::journal::{JobCursor, JobEntry, Journal, LogState};
 use crate::message::{Source, TimeFormatter, write_frame};
 use crate::published::{Backup, LogEnd};
@@ -29,6 +30,10 @@ pub(crate) struct LogLocation {
 impl LogLocation {
     pub(crate) fn log(&self) -> PathBuf {
         self.log_dir.join(log_file_name(&self.app))
+    }
+
+    pub(crate) fn archive(&self) -> PathBuf {
+        self.log_dir.join(archive::FOLDER).join(&self.app)
     }
 
     /// `-` cannot be an app id.
@@ -164,6 +169,10 @@ impl AppLog {
         }
     }
 
+    pub(crate) fn generation(&self) -> u64 {
+        self.state.generation
+    }
+
     pub(crate) fn last_micros(&self) -> i64 {
         self.state.micros
     }
@@ -231,7 +240,7 @@ impl AppLog {
         Ok(())
     }
 
-    /// Starts a new file; the current one becomes the backup, and older ones are deleted.
+    /// Starts a new file; the current one becomes the backup, and older ones move to the archive.
     fn rotate(&mut self, now: i64) -> io::Result<()> {
         let path = self.location.log();
         let temporary = self.location.log().with_extension("log-new");
@@ -242,8 +251,8 @@ impl AppLog {
         fs::rename(&path, &backup)?;
         fs::rename(&temporary, &path)?;
         for path in older.into_iter().filter(|path| *path != backup) {
-            if let Err(err) = fs::remove_file(&path) {
-                tracing::warn!(path = %path.display(), %err, "old log cannot be deleted");
+            if let Err(err) = archive::add(&self.location, &path) {
+                tracing::warn!(path = %path.display(), %err, "cannot move an old log to the archive");
             }
         }
         self.file = file;
@@ -253,6 +262,13 @@ impl AppLog {
         state.previous_first = state.first;
         (state.generation, state.inode, state.len, state.first) = (state.generation + 1, inode, 0, state.messages);
         Ok(())
+    }
+
+    /// Rotates the file although it is not full.
+    pub(crate) fn rotate_early(&mut self) -> io::Result<()> {
+        self.record_file()?;
+        self.rotate(micros_now())?;
+        self.record_file()
     }
 
     /// Resets a job's cursor to the start of its spool.

@@ -31,8 +31,10 @@ impl MuxConfig {
 /// Size limits and timeouts.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// A log file that would grow beyond this is rotated; one older file is kept (100 MiB).
+    /// A log file that would grow beyond this is rotated; one older file stays uncompressed (100 MiB).
     pub file_bytes: u64,
+    /// The space for the files of all apps together.
+    pub host_bytes: u64,
     /// A log file whose first line is older than this is rotated, and older files are deleted.
     pub max_age: Duration,
     /// How long to wait until the previous daemon releases the lock.
@@ -51,6 +53,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             file_bytes: 100 << 20,
+            host_bytes: 10 << 30,
             max_age: Duration::from_secs(30 * 24 * 3600),
             lock_timeout: Duration::from_secs(10),
             max_retry_delay: Duration::from_secs(10),

@@ -8,6 +8,7 @@
 //!
 //! [`LogMux`] is the entry point. [`LogMux::follow_job`] starts or resumes following a job's spool, and the [`JobLog`]
 //! reports which part the monitor may delete. Readers and sinks read the files, so a slow one never blocks a writer.
+//! Still older files move to a compressed archive, which [`LogMux::search`] reads as well.
 //!
 //! **Invariant:** a line is announced to readers and sinks only when it is in both the log and the journal. At startup,
 //! lines that the journal lacks are truncated and read from the spool again.
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod applog;
+mod archive;
 mod config;
 mod follow;
 mod journal;
@@ -24,6 +26,8 @@ mod message;
 mod mux;
 mod published;
 mod query;
+mod retention;
+mod search;
 mod sink;
 mod split;
 mod spool;
@@ -34,4 +38,5 @@ mod writer;
 pub use config::{JobLogInfo, Limits, MuxConfig, OpenError, SinkError};
 pub use mux::{JobLog, LogMux};
 pub use query::{History, LogLine, ReadError, StreamOptions};
+pub use search::SearchError;
 pub use sink::{Connection, SinkState, SinkStatus};

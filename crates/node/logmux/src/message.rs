@@ -227,6 +227,14 @@ pub(crate) fn first_frame(bytes: &[u8]) -> Frame {
     Frame::Incomplete
 }
 
+/// Returns the first message in these lines, skipping invalid data.
+pub(crate) fn first_message(lines: &[u8]) -> Option<Message<'_>> {
+    lines.split_inclusive(|byte| *byte == b'\n').find_map(|line| match first_frame(line) {
+        Frame::Complete(range, _) => Message::parse(&line[range]),
+        Frame::Incomplete | Frame::Invalid => None,
+    })
+}
+
 /// Calls `each` with the message of each complete frame, and returns the bytes consumed. Skips invalid data up to the
 /// next newline.
 pub(crate) fn frames<'a>(bytes: &'a [u8], mut each: impl FnMut(&'a [u8])) -> usize {

@@ -11,6 +11,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use flynn_types::host::{Job, SinkInfo, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::SpoolProgress;
+use flynn_types::log_search::{LogPage, LogQuery};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
@@ -23,6 +24,8 @@ use crate::config::{JobLogInfo, MuxConfig, OpenError, SinkError};
 use crate::follow::Follower;
 use crate::message::Source;
 use crate::query::{History, LogLine, ReadError, StreamOptions};
+use crate::retention;
+use crate::search::{SearchError, search};
 use crate::sink::{SinkStatus, Sinks};
 use crate::stream::Reader;
 use crate::tail::{Position, Tail};
@@ -30,6 +33,8 @@ use crate::writer::Writer;
 
 /// Jobs whose spools are read at the same moment.
 const WORKERS: u32 = 4;
+/// Further searches wait, so that they leave the other cores to jobs.
+const MAX_SEARCHES: usize = 2;
 /// Jobs are cached after they exit, because sinks that replay their lines need their metadata.
 const JOB_CACHE_SIZE: usize = 1000;
 /// How often expired log files are deleted.
@@ -48,6 +53,7 @@ pub(crate) struct Core {
     pub(crate) config: MuxConfig,
     pub(crate) writer: Arc<Writer>,
     permits: Arc<Semaphore>,
+    searches: Arc<Semaphore>,
     /// Followed jobs, and whether their output is complete.
     following: Mutex<BTreeMap<JobId, watch::Receiver<bool>>>,
     job_cache: Mutex<JobCache>,
@@ -81,6 +87,7 @@ impl LogMux {
             config,
             writer: Arc::new(writer),
             permits: Arc::new(Semaphore::new(WORKERS as usize)),
+            searches: Arc::new(Semaphore::new(MAX_SEARCHES)),
             following: Mutex::default(),
             job_cache: Mutex::default(),
             stop: CancellationToken::new(),
@@ -90,6 +97,7 @@ impl LogMux {
         });
         core.sinks.start(&core);
         core.tasks.spawn(core.stop.clone().run_until_cancelled_owned(sweep(Arc::clone(&core.writer))));
+        core.tasks.spawn(retention::run(core.config.clone(), Arc::clone(&core.writer), core.stop.clone()));
         Ok(Self { core })
     }
 
@@ -175,6 +183,17 @@ impl LogMux {
             lines: VecDeque::new(),
         };
         reader.stream()
+    }
+
+    /// Returns one page of an app's lines, newest first.
+    pub async fn search(&self, app_id: &str, query: LogQuery) -> Result<LogPage, SearchError> {
+        let location = self.core.writer.location(app_key(app_id));
+        let permit = Arc::clone(&self.core.searches).acquire_owned().await;
+        let searching = flynn_tasks::blocking(move || {
+            let _permit = permit;
+            search(&location, query)
+        });
+        searching.await?
     }
 
     /// Streams a job's output as `(stream, line with its newline)`. `history` includes the lines logged so far. `live`

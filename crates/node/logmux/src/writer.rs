@@ -11,8 +11,10 @@ use std::time::{Duration, SystemTime};
 
 use flynn_types::id::JobId;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use crate::applog::{AppLog, Batch, LogLocation, Rotation, Sequencer, WriteBuffers, apps_in, backups_of};
+use crate::archive;
 use crate::journal::{JobCursor, JobEntry};
 use crate::message::Source;
 use crate::published::LogEnds;
@@ -32,6 +34,7 @@ pub(crate) struct Writer {
     state_dir: PathBuf,
     rotation: Rotation,
     pub(crate) published: LogEnds,
+    pub(crate) rotated: Notify,
     inner: Mutex<Inner>,
 }
 
@@ -47,7 +50,14 @@ struct Inner {
 impl Writer {
     /// Recovers all logs and announces their ends.
     pub(crate) fn open(log_dir: PathBuf, state_dir: PathBuf, rotation: Rotation) -> io::Result<Self> {
-        let writer = Self { log_dir, state_dir, rotation, published: LogEnds::default(), inner: Mutex::default() };
+        let writer = Self {
+            log_dir,
+            state_dir,
+            rotation,
+            published: LogEnds::default(),
+            rotated: Notify::new(),
+            inner: Mutex::default(),
+        };
         writer.delete_expired();
         let mut last = 0;
         for app in apps_in(&writer.log_dir)? {
@@ -100,8 +110,12 @@ impl Writer {
         if log.jobs.get(&job.id).map_or(&JobCursor::default(), |job| &job.cursor) != before {
             return Ok(CommitOutcome::Stale);
         }
+        let generation = log.generation();
         let committed = log.commit(batch, source, job, sequencer, self.rotation, buffers);
         buffers.release_buffer();
+        if log.generation() != generation {
+            self.rotated.notify_one();
+        }
         // Also after a failure: the file may have been rotated before it.
         self.published.announce(app, log.end());
         committed?;
@@ -145,15 +159,34 @@ impl Writer {
         }
     }
 
-    /// Deletes all rotated files, whatever their age.
+    /// Moves an app's oldest recent file one step towards the archive, which gives its readers time to finish it.
+    pub(crate) fn archive_early(&self, app: &str) -> io::Result<()> {
+        let mut inner = self.lock();
+        let location = self.location(app);
+        let backups = backups_of(&self.log_dir, app)?;
+        if !backups.is_empty() {
+            return backups.iter().try_for_each(|path| archive::add(&location, path));
+        }
+
+        let log = match inner.open.get_mut(app) {
+            Some(log) => log,
+            None => &mut AppLog::open(location)?,
+        };
+        let rotated = log.rotate_early();
+        self.published.announce(app, log.end());
+        rotated
+    }
+
+    /// Deletes all rotated and archived files, whatever their age.
     pub(crate) fn delete_rotated(&self) {
+        let _ = fs::remove_dir_all(self.log_dir.join(archive::FOLDER)); // there may be none
         let _inner = self.lock();
         for app in apps_in(&self.log_dir).unwrap_or_default() {
             backups_of(&self.log_dir, &app).unwrap_or_default().iter().for_each(|path| remove(path));
         }
     }
 
-    fn is_expired(&self, path: &std::path::Path) -> bool {
+    pub(crate) fn is_expired(&self, path: &std::path::Path) -> bool {
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
         let age = modified.ok().and_then(|modified| SystemTime::now().duration_since(modified).ok());
         age.unwrap_or(Duration::ZERO) > self.rotation.max_age
@@ -164,7 +197,7 @@ impl Writer {
     }
 }
 
-fn remove(path: &std::path::Path) {
+pub(crate) fn remove(path: &std::path::Path) {
     if let Err(err) = fs::remove_file(path)
         && err.kind() != io::ErrorKind::NotFound
     {

@@ -5,6 +5,7 @@ mod auth;
 mod connections;
 mod error;
 mod exec;
+mod history;
 mod jobs;
 mod router;
 mod sinks;
@@ -21,6 +22,7 @@ use axum::http::Method;
 use flynn_identity::{Allow, Endpoints, Rule};
 
 pub(crate) use auth::AuthFailureLimiter;
+pub(crate) use router::find as find_router;
 
 use crate::host::Host;
 
@@ -53,6 +55,8 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::POST, "/host/update", Allow::HOST_CONTROLLERS, update::update)
         .route(Method::GET, "/host/router/events", Allow::HOST_CONTROLLERS, router::events)
         .route(Method::GET, "/host/connections", Allow::HOST_CONTROLLERS, connections::list)
+        .route(Method::GET, "/host/metrics", Allow::HOST_CONTROLLERS, history::metrics)
+        .route(Method::GET, "/host/logs/{app}", Allow::HOST_CONTROLLERS, history::logs)
         .route(Method::GET, "/host/stats", Allow::HOST_CONTROLLERS, stats::host)
         .route(Method::GET, "/host/jobs-stats", Allow::HOST_CONTROLLERS, stats::jobs)
         .route(Method::GET, "/host/jobs/{id}/stats", Allow::HOST_CONTROLLERS, stats::job)

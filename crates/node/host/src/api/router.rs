@@ -30,7 +30,7 @@ pub(super) async fn events(State(host): State<Arc<Host>>, RawQuery(query): RawQu
 }
 
 /// Finds this host's router, which is registered with the host's IP address.
-async fn find(host: &Host) -> Result<SocketAddr, ApiError> {
+pub(crate) async fn find(host: &Host) -> Result<SocketAddr, ApiError> {
     let url = host.discoverd_url().ok_or_else(|| ApiError::unavailable("this host has no discovery yet"))?;
     let unknown = |err| ApiError::unavailable(format!("cannot look up the router in discoverd: {err}"));
     let routers = Discoverd::from_list(&url).map_err(unknown)?.instances(SERVICE).await.map_err(unknown)?;

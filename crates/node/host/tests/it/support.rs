@@ -174,6 +174,7 @@ impl TestHost {
             volumes: volumes.clone(),
             layers: options.layers.unwrap_or_else(|| Arc::new(LayerFetcher::new(discovery))),
             logs,
+            metrics_dir: dir.join("metrics"),
             network: network.subscribe(),
             discoverd: discoverd.subscribe(),
         };

@@ -61,16 +61,17 @@ pub(crate) fn backups_of(log_dir: &Path, app: &str) -> io::Result<Vec<PathBuf>> 
     Ok(backups)
 }
 
+/// Returns the app whose current or rotated file has this name.
+pub(crate) fn app_of_file(name: &str) -> Option<&str> {
+    backup_of(name).or_else(|| name.strip_suffix(".log")).filter(|app| app_key(app) == *app)
+}
+
 /// Returns all apps that have a log here.
 pub(crate) fn apps_in(log_dir: &Path) -> io::Result<BTreeSet<String>> {
     let mut apps = BTreeSet::new();
     for entry in fs::read_dir(log_dir)? {
         let name = entry?.file_name();
-        let Some(name) = name.to_str() else { continue };
-        let app = backup_of(name).or_else(|| name.strip_suffix(".log"));
-        if let Some(app) = app.filter(|app| app.is_empty() || app_key(app) == *app) {
-            apps.insert(app.to_owned());
-        }
+        apps.extend(name.to_str().and_then(app_of_file).map(str::to_owned));
     }
     Ok(apps)
 }

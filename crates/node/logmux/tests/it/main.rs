@@ -5,6 +5,7 @@ mod follow;
 mod full_disk;
 mod read;
 mod rotate;
+mod search;
 mod sinks;
 mod support;
 mod syslog;

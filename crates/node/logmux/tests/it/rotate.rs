@@ -38,6 +38,7 @@ async fn followers_miss_nothing_while_files_are_rotated() {
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
+    names.retain(|name| name != "archive");
     names.sort();
     assert_eq!(names.len(), 2, "{names:?}");
     assert!(names[0].starts_with(&format!("{APP}-20")) && names[0].len() == APP.len() + 1 + 23 + 4, "{names:?}");
