@@ -1,11 +1,14 @@
 //! The cluster's hosts, as discoverd knows them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use flynn_host_client::Client;
+use flynn_http::ClientError;
 use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::ApiError;
+use flynn_types::roster::{self, Absence, Absences};
 use rand::seq::SliceRandom as _;
 
 use crate::error::{Error, Result};
@@ -45,4 +48,42 @@ fn host(instance: &Instance, key: Option<&str>) -> Option<Host> {
 pub(crate) async fn find(api: &ApiState, id: &str) -> Result<Host> {
     let host = all(api).await?.into_iter().find(|host| host.id == id);
     host.ok_or_else(|| Error::from(ApiError::internal(format!("host {id} is not registered: it may be down"))))
+}
+
+/// The result of asking all hosts the same question.
+pub(crate) struct Answers<T> {
+    pub(crate) answers: Vec<T>,
+    /// The hosts that are down, too slow, or too old for the question.
+    pub(crate) missing: Vec<String>,
+}
+
+/// Asks all hosts at once. Fails if one of them calls the question invalid.
+pub(crate) async fn ask_all<T, F>(api: &ApiState, timeout: Duration, ask: impl Fn(Client) -> F) -> Result<Answers<T>>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    let hosts = all(api).await?;
+    let asking = futures_util::future::join_all(
+        hosts.iter().map(|host| tokio::time::timeout(timeout, ask(host.client.clone()))),
+    );
+    let (results, down) = tokio::join!(asking, down(api));
+
+    let (mut answers, mut missing) = (Vec::new(), down.unwrap_or_default());
+    for (host, result) in hosts.into_iter().zip(results) {
+        missing.retain(|id| *id != host.id);
+        match result {
+            Ok(Ok(answer)) => answers.push(answer),
+            Ok(Err(ClientError::Status { status: 400, error })) => return Err(error.into()),
+            _ => missing.push(host.id),
+        }
+    }
+    missing.sort();
+    Ok(Answers { answers, missing })
+}
+
+/// Returns the members that are no longer registered.
+async fn down(api: &ApiState) -> Option<Vec<String>> {
+    let mut absent = api.discoverd.as_ref()?.document::<Absences>(roster::SERVICE).read().await.ok()??.value.absent;
+    absent.retain(|_, absence| matches!(absence, Absence::Down | Absence::Lost));
+    Some(absent.into_keys().collect())
 }

@@ -2,7 +2,8 @@
 //!
 //! [`Config::from_vars`] reads the settings, and [`serve`] runs the API. `api` has a file per resource with its
 //! handlers and rules, `store` a file per table with its queries, `database` the schema and [`migrate`], `events` the
-//! streams, `auth` the credentials and permissions, and `login` the site at which people log in.
+//! streams, `auth` the credentials and permissions, and `login` the site of the dashboard. `builds`, `cron` and
+//! `notify` work in the background.
 //!
 //! **Invariant:** every change is committed together with the event that reports it.
 //! **Invariant:** no handler runs before the permission of its endpoint was checked.
@@ -15,6 +16,7 @@ mod api;
 mod app_data;
 mod audit;
 mod auth;
+mod builds;
 mod config;
 mod cron;
 mod database;
@@ -24,7 +26,9 @@ mod history;
 mod hosts;
 mod input;
 mod login;
+mod metrics;
 mod names;
+mod notify;
 mod quota;
 mod scheduler;
 mod serve;

@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::database::{self, Change, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
 use crate::state::ApiState;
-use crate::{api, cron, login, service_meta, store};
+use crate::{api, builds, cron, login, notify, service_meta, store};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -72,6 +72,8 @@ pub async fn serve(
     let _publishing = AbortOnDropHandle::new(tokio::spawn(service_meta::publish(state.clone())));
     let _scheduling = AbortOnDropHandle::new(tokio::spawn(cron::run(state.clone())));
     let _tidying = AbortOnDropHandle::new(tokio::spawn(login::upkeep::run(state.clone())));
+    let _dispatching = AbortOnDropHandle::new(tokio::spawn(builds::dispatch(state.clone())));
+    state.tasks.spawn(notify::run(state.clone(), discovery.clone()));
     let router = login::in_front_of(api::router(state.clone()), state.clone());
     let address = listener.local_addr()?;
     let registration = discovery.map(|discovery| register(&discovery, address));

@@ -32,6 +32,9 @@ pub(crate) struct Inner {
     pub(crate) services_changed: tokio::sync::Notify,
     /// Wakes the task that runs scheduled jobs.
     pub(crate) schedules_changed: tokio::sync::Notify,
+    /// Wakes the task that hands queued builds to receivers.
+    pub(crate) builds_changed: tokio::sync::Notify,
+    pub(crate) recent_requests: crate::metrics::RecentRequests,
     pub(crate) shutdown: CancellationToken,
     /// Work that continues after its client disconnects. Shutdown waits for it.
     pub(crate) tasks: TaskTracker,
@@ -65,6 +68,8 @@ impl ApiState {
             repeats: Default::default(),
             services_changed: Default::default(),
             schedules_changed: Default::default(),
+            builds_changed: Default::default(),
+            recent_requests: Default::default(),
             shutdown,
             tasks,
         }))

@@ -10,6 +10,8 @@ use flynn_membership::Policy;
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_types::database::DatabaseUsage;
 use flynn_types::error::with_causes;
+use flynn_types::notification::Topic;
+use flynn_types::report::Warning;
 use flynn_types::roster::Absence;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -19,10 +21,12 @@ use crate::lifecycle::QUERY_TIMEOUT;
 use crate::{Lifecycle, LifecycleError};
 use records::Records;
 
+/// The controller reads its JSON as a `flynn_types::report::ClusterReport`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
     /// Whether all components respond.
     pub healthy: bool,
+    is_complete: bool,
     hosts: Vec<HostRow>,
     desired_peers: usize,
     peers: Vec<PeerRow>,
@@ -56,12 +60,6 @@ struct PeerRow {
 struct CertificateRow {
     domain: String,
     expires_at: DateTime<Utc>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct Warning {
-    problem: String,
-    remedy: String,
 }
 
 impl Lifecycle {
@@ -148,7 +146,12 @@ impl Lifecycle {
 
 impl Report {
     fn warn(&mut self, problem: impl Into<String>, remedy: impl Into<String>) {
-        self.warnings.push(Warning { problem: problem.into(), remedy: remedy.into() });
+        self.warnings.push(Warning { problem: problem.into(), remedy: remedy.into(), ..Warning::default() });
+    }
+
+    /// Adds a warning that notifications report as well.
+    fn alert(&mut self, topic: Topic, subject: &str, problem: String, remedy: impl Into<String>) {
+        self.warnings.push(Warning { problem, remedy: remedy.into(), topic: Some(topic), subject: subject.to_owned() });
     }
 
     fn add_hosts(&mut self, mut hosts: Vec<HostRow>, roster: &crate::Roster) {

@@ -99,6 +99,7 @@ pub async fn run(config: &Config) -> Result<bool> {
     }
     // Roles and tokens refer to apps.
     copy_access_records(&saved, &cluster, &["users", "grants", "tokens", "audit_log"]).await?;
+    copy_access_records(&saved, &cluster, &["repositories", "notification_settings", "notification_channels"]).await?;
     send_line(FINISHED)?;
     Ok(complete)
 }

@@ -39,18 +39,18 @@ pub(super) fn endpoints() -> Endpoints {
             "Release the lease for ordering certificates",
             release_lease,
         )
-        .get("/acme/account", Permission::Platform, "The ACME account, for the lease holder (?term=)", read_account)
-        .put("/acme/account", Permission::Platform, "Record the ACME account (?term=)", set_account)
+        .get("/acme/account", Permission::Platform, "The ACME account, for the lease holder", read_account)
+        .parameter::<u64>("term", "The term of the lease")
+        .put("/acme/account", Permission::Platform, "Record the ACME account", set_account)
+        .parameter::<u64>("term", "The term of the lease")
         .request::<AcmeAccount>()
-        .get("/acme/records", Permission::Platform, "Domain records that changed after a revision (?after=)", records)
-        .put(
-            "/acme/records/{domain}",
-            Permission::Platform,
-            "Record a domain's certificate or challenge (?term=)",
-            write,
-        )
+        .get("/acme/records", Permission::Platform, "Domain records that changed after a revision", records)
+        .parameter::<u64>("after", "The last revision that the caller has")
+        .put("/acme/records/{domain}", Permission::Platform, "Record a domain's certificate or challenge", write)
+        .parameter::<u64>("term", "The term of the lease")
         .request::<AcmeRecord>()
-        .delete("/acme/records/{domain}", Permission::Platform, "Delete a domain that no route uses (?term=)", delete)
+        .delete("/acme/records/{domain}", Permission::Platform, "Delete a domain that no route uses", delete)
+        .parameter::<u64>("term", "The term of the lease")
 }
 
 type Parameters = Query<BTreeMap<String, String>>;

@@ -11,12 +11,12 @@ use axum::extract::{MatchedPath, Path, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use flynn_types::access::AUTHOR_HEADER;
+use flynn_types::access::{AUTHOR_HEADER, SECRETS_HEADER};
 use flynn_types::error::ApiError;
 
 use super::openapi::Operation;
 use super::request_log;
-use crate::auth::{self, Caller, PathParameters, Permission, Rights};
+use crate::auth::{self, Caller, IssuedToken, PathParameters, Permission, Rights};
 use crate::error::{Error, Result, forbidden};
 use crate::state::ApiState;
 use crate::{audit, store};
@@ -63,7 +63,8 @@ async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Requ
     for name in IDENTITY_HEADERS {
         request.headers_mut().remove(name);
     }
-    let Some(caller) = authenticate(api, request.headers()).await? else {
+    let token = auth::issued_token(&request);
+    let Some(caller) = authenticate(api, request.headers(), token.as_ref()).await? else {
         if request.headers().contains_key(header::AUTHORIZATION) {
             audit::refuse("the key or token is wrong, has expired, or was revoked");
         }
@@ -83,25 +84,26 @@ async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Requ
     let Path(parameters) = request.extract_parts::<Path<PathParameters>>().await.map_err(|_| Error::NotFound)?;
     let app = operation.permission.check(api, &caller, &parameters).await?;
 
-    let revocation = revocation::watch(api, &caller, request.headers(), operation.permission, app.as_ref());
+    let revocation = revocation::watch(api, &caller, token, operation.permission, app.as_ref());
     request.extensions_mut().insert(revocation.clone());
     request.extensions_mut().insert(caller.clone());
     if let Some(app) = app {
         request.extensions_mut().insert(app);
     }
+    let wants_secrets = request.headers().get(SECRETS_HEADER).is_none_or(|choice| choice != "hidden");
     let response =
         if api.config.audit { request_log::log_request(&caller, request, next).await } else { next.run(request).await };
 
-    let response = disclosure::review(api, &caller, operation, response).await?;
+    let response = disclosure::review(api, &caller, operation, wants_secrets, response).await?;
     Ok(if caller.is_revocable() { revocation::guard_stream(&revocation, response) } else { response })
 }
 
-async fn authenticate(api: &ApiState, headers: &HeaderMap) -> Result<Option<Caller>> {
+async fn authenticate(api: &ApiState, headers: &HeaderMap, token: Option<&IssuedToken>) -> Result<Option<Caller>> {
     if let Some(caller) = auth::identify(&api.config, headers, chrono::Utc::now()) {
         return Ok(Some(caller));
     }
-    let Some(secret) = auth::issued_token(headers) else { return Ok(None) };
-    let found = store::token::bearer(&mut *api.sql().await?, &secret).await?;
+    let Some(token) = token else { return Ok(None) };
+    let found = store::token::bearer(&mut *api.sql().await?, token).await?;
     let Some(bearer) = found.filter(|bearer| !bearer.has_expired) else { return Ok(None) };
 
     if let Some(id) = bearer.caller.api_token.filter(|_| !bearer.was_just_used) {

@@ -17,6 +17,7 @@ use super::route;
 use super::route::domain::MAX_LABEL_LEN;
 use crate::audit;
 use crate::auth::{Authorized, Caller, Permission};
+use crate::input::{Page, QueryInput};
 use crate::store::HasUuid as _;
 
 use crate::api::endpoints::Endpoints;
@@ -33,7 +34,9 @@ const MAX_NAME_ATTEMPTS: u32 = 50;
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/apps", Permission::AnyCaller, "All apps, newest first", list)
-        .post("/apps", Permission::AnyCaller, "Create an app (?team=)", create)
+        .query::<Page>()
+        .post("/apps", Permission::AnyCaller, "Create an app", create)
+        .parameter::<String>("team", "The team that owns the app")
         .request::<App>()
         .get("/apps/{app}", Permission::App(Action::Read), "An app", read)
         .post(
@@ -42,9 +45,12 @@ pub(super) fn endpoints() -> Endpoints {
             "Change strategy, metadata or deploy timeout of an app",
             update,
         )
+        .forcible()
         .request::<App>()
         .delete("/apps/{app}", Permission::App(Action::Delete), "Delete an app and its objects (asynchronous)", delete)
+        .forcible()
         .post("/apps/{app}/meta", Permission::App(Action::Deploy), "Change an app", update)
+        .forcible()
         .request::<App>()
         .put(
             "/apps/{app}/name",
@@ -63,9 +69,13 @@ pub(super) fn endpoints() -> Endpoints {
         )
 }
 
-async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<App>>> {
+async fn list(
+    State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
+    caller: Caller,
+) -> Result<Json<Vec<App>>> {
     let apps = caller.apps(&mut *api.sql().await?, Action::Read).await?;
-    Ok(Json(apps.into_iter().map(|owned| owned.app).collect()))
+    Ok(Json(page.of(apps.into_iter().map(|owned| owned.app).collect(), |app: &App| app.id.clone())?))
 }
 
 async fn read(Authorized(app): Authorized) -> Result<Json<App>> {

@@ -35,6 +35,7 @@ pub(super) fn endpoints() -> Endpoints {
             "Delete an app's build artifacts",
             unused::delete_build_artifacts,
         )
+        .parameter::<String>("except", "The id of an artifact to keep")
 }
 
 async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Artifact>>> {

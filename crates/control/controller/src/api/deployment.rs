@@ -18,6 +18,7 @@ use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
 use crate::history;
 use crate::input::{Input, ReleaseRef};
+use crate::input::{Page, QueryInput};
 use crate::quota::{self, Demand};
 use crate::state::ApiState;
 use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
@@ -28,8 +29,10 @@ const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progres
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .post("/apps/{app}/deploy", Permission::App(Action::Deploy), "Deploy a release (asynchronous)", create)
+        .forcible()
         .request::<ReleaseRef>()
         .get("/apps/{app}/deployments", Permission::App(Action::Read), "Deployments of an app, newest first", list)
+        .query::<Page>()
         .get("/deployments/{id}", Permission::Deployment(Action::Read), "A deployment", read)
         .delete(
             "/deployments/{id}",
@@ -39,9 +42,15 @@ pub(super) fn endpoints() -> Endpoints {
         )
 }
 
-async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<WithAuthor<Deployment>>>> {
+async fn list(
+    State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
+    Authorized(app): Authorized,
+) -> Result<Json<Vec<WithAuthor<Deployment>>>> {
     let mut sql = api.sql().await?;
-    Ok(Json(store::deployment::of_app(&mut sql, app.uuid()?).await?))
+    Ok(Json(
+        page.of(store::deployment::of_app(&mut sql, app.uuid()?).await?, |deployment| deployment.object.id.clone())?,
+    ))
 }
 
 async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Deployment>> {

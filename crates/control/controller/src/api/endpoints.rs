@@ -8,7 +8,7 @@ use axum::{Json, Router, middleware};
 use bytes::Bytes;
 use schemars::{JsonSchema, SchemaGenerator};
 
-use super::openapi::{self, Operation, RequestSchema, SchemaFn};
+use super::openapi::{self, Operation, QuerySchema, RequestSchema, SchemaFn};
 use super::{admission, unknown};
 use crate::auth::Permission;
 use crate::error::Result;
@@ -35,7 +35,7 @@ macro_rules! methods {
             T: 'static,
         {
             let response = H::RESPONSE_SCHEMA;
-            self.operations.push(Operation { method: Method::$method, path, permission, summary, request: None, response });
+            self.operations.push(Operation { method: Method::$method, path, permission, summary, query: Vec::new(), request: None, response });
             self.router = self.router.route(path, on(MethodFilter::$method, handler));
             self
         })*
@@ -64,6 +64,23 @@ impl Endpoints {
     pub(super) fn response<T: JsonSchema>(mut self) -> Self {
         self.last().response = Some(SchemaGenerator::subschema_for::<T>);
         self
+    }
+
+    /// Declares a query parameter of the endpoint that was added last.
+    pub(super) fn parameter<T: JsonSchema>(mut self, name: &'static str, description: &'static str) -> Self {
+        self.last().query.push(QuerySchema::One { name, description, schema: T::json_schema });
+        self
+    }
+
+    /// Declares the fields of a struct as query parameters.
+    pub(super) fn query<T: JsonSchema>(mut self) -> Self {
+        self.last().query.push(QuerySchema::Fields(T::json_schema));
+        self
+    }
+
+    /// Declares the parameter of `PlatformGuard`.
+    pub(super) fn forcible(self) -> Self {
+        self.parameter::<bool>("force", "Allows a change that can break the platform")
     }
 
     fn last(&mut self) -> &mut Operation {

@@ -29,6 +29,13 @@ pub(super) fn endpoints() -> Endpoints {
             "Events as a list (Accept: application/json) or a stream",
             list_or_stream,
         )
+        .parameter::<String>("app_id", "The id or name of one app")
+        .parameter::<String>("object_types", "Types of events, separated by commas")
+        .parameter::<String>("object_id", "The id of one object")
+        .parameter::<bool>("past", "A stream starts with the stored events")
+        .parameter::<i64>("count", "The most stored events to return")
+        .parameter::<i64>("before_id", "A list has only earlier events")
+        .parameter::<i64>("since_id", "A list has only later events")
         .response::<Vec<WithAuthor<Event>>>()
         .get("/events/{id}", Permission::AnyCaller, "An event", read)
 }

@@ -29,20 +29,13 @@ use scale::FormationUpdate;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get(
-            "/formations",
-            Permission::Cluster,
-            "Active formations (?active=true), or a stream of all (?since=)",
-            active_or_stream,
-        )
+        .get("/formations", Permission::Cluster, "Active formations, or a stream of all", active_or_stream)
+        .parameter::<bool>("active", "Must be true for a list")
+        .parameter::<String>("since", "A stream starts with the changes after this time")
         .response::<Vec<ExpandedFormation>>()
         .get("/apps/{app}/formations", Permission::App(Action::Read), "Formations of an app", list)
-        .get(
-            "/apps/{app}/formations/{release}",
-            Permission::App(Action::Read),
-            "A formation; ?expand=true adds app, release and artifacts",
-            read,
-        )
+        .get("/apps/{app}/formations/{release}", Permission::App(Action::Read), "A formation", read)
+        .parameter::<bool>("expand", "Adds the app, the release and its artifacts")
         .response::<Formation>()
         .put(
             "/apps/{app}/formations/{release}",
@@ -50,6 +43,7 @@ pub(super) fn endpoints() -> Endpoints {
             "Set how many jobs of a release run",
             set,
         )
+        .forcible()
         .request::<Formation>()
         .delete(
             "/apps/{app}/formations/{release}",
@@ -57,12 +51,14 @@ pub(super) fn endpoints() -> Endpoints {
             "Stop all jobs of a release",
             delete,
         )
+        .forcible()
         .put(
             "/apps/{app}/scale/{release}",
             Permission::App(Action::Operate),
             "Create or finish a scale request, or report why it is pending",
             put_request,
         )
+        .forcible()
         .request::<ScaleRequestEvent>()
 }
 

@@ -11,6 +11,7 @@ use crate::auth::{Authorized, Permission};
 use crate::error::Result;
 use crate::history;
 use crate::input::{History, Input};
+use crate::input::{Page, QueryInput};
 use crate::state::ApiState;
 use crate::store::{self, HasUuid as _};
 
@@ -22,6 +23,7 @@ pub(super) fn endpoints() -> Endpoints {
             "Numbered releases and rollbacks of an app, newest first",
             list,
         )
+        .query::<Page>()
         .put("/apps/{app}/history", Permission::App(Action::Manage), "Replace the history by that of a backup", restore)
         .request::<History>()
         .put(
@@ -32,13 +34,17 @@ pub(super) fn endpoints() -> Endpoints {
         )
 }
 
-async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<HistoryEntry>>> {
+async fn list(
+    State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
+    Authorized(app): Authorized,
+) -> Result<Json<Vec<HistoryEntry>>> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
     history::catch_up(change.sql(), &app).await?;
     let entries = store::history::list(change.sql(), app.uuid()?, None).await?;
     change.commit().await?;
-    Ok(Json(entries))
+    Ok(Json(page.of(entries, |entry| entry.number.to_string())?))
 }
 
 async fn restore(State(api): State<ApiState>, Authorized(app): Authorized, Input(saved): Input<History>) -> Result<()> {

@@ -5,6 +5,7 @@ mod log_lines;
 mod reattach;
 mod run;
 mod running;
+mod terminal;
 mod transfer;
 
 pub(crate) use run::JobPlan;
@@ -25,6 +26,7 @@ use crate::database::NewEvent;
 use crate::error::{Error, Result, invalid};
 use crate::hosts::Host;
 use crate::input::Input;
+use crate::input::{Page, QueryInput};
 use crate::state::ApiState;
 use crate::store::{AppUuid, HasUuid as _, JobUuid, ReleaseUuid};
 use crate::{hosts, store};
@@ -36,6 +38,8 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/active-jobs", Permission::AnyCaller, "Active jobs, newest update first", active)
         .get("/apps/{app}/jobs", Permission::App(Action::Read), "Jobs of an app, newest first", list)
+        .query::<JobFilter>()
+        .query::<Page>()
         .post(
             "/apps/{app}/jobs",
             Permission::AppOrTool(Action::Run, &[transfer::BLOBSTORE]),
@@ -55,6 +59,7 @@ pub(super) fn endpoints() -> Endpoints {
             reattach::reattach,
         )
         .merge(running::endpoints())
+        .merge(terminal::endpoints())
 }
 
 async fn active(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Job>>> {
@@ -63,9 +68,22 @@ async fn active(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<
     Ok(Json(caller.filter(sql, jobs, |job| vec![&job.app_id]).await?))
 }
 
-async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Job>>> {
-    let mut sql = api.sql().await?;
-    Ok(Json(store::job::of_app(&mut sql, app.uuid()?).await?))
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+struct JobFilter {
+    /// Leaves out the jobs that have ended.
+    #[serde(default)]
+    active: bool,
+}
+
+async fn list(
+    State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
+    QueryInput(filter): QueryInput<JobFilter>,
+    Authorized(app): Authorized,
+) -> Result<Json<Vec<Job>>> {
+    let mut jobs = store::job::of_app(&mut *api.sql().await?, app.uuid()?).await?;
+    jobs.retain(|job| !(filter.active && job.state.is_some_and(JobState::is_terminal)));
+    Ok(Json(page.of(jobs, |job| job.uuid.clone())?))
 }
 
 /// Finds a job of this app by its UUID or by its `<host>-<uuid>` id, or by a name such as `web.1`.

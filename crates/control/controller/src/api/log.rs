@@ -32,7 +32,13 @@ const MAX_LINE: usize = 1 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn endpoints() -> Endpoints {
-    Endpoints::new().get("/apps/{app}/log", Permission::App(Action::Read), "Log of an app as lines or as a stream", log)
+    Endpoints::new()
+        .get("/apps/{app}/log", Permission::App(Action::Read), "Log of an app as lines or as a stream", log)
+        .parameter::<bool>("follow", "Continues with new lines")
+        .parameter::<u64>("lines", "The number of past lines")
+        .parameter::<String>("job_id", "The id of one job")
+        .parameter::<String>("process_type", "One process type; empty for one-off jobs")
+        .parameter::<String>("stream_types", "Some of stdout, stderr, init and flynn, separated by commas")
 }
 
 /// An item of the event stream.

@@ -32,9 +32,10 @@ pub(super) fn endpoints() -> Endpoints {
         .get(
             "/managed-certificates",
             Permission::Cluster,
-            "Automatic certificates as a list or a stream (?since=)",
+            "Automatic certificates as a list or a stream",
             list_or_stream,
         )
+        .parameter::<String>("since", "A stream starts with the changes after this time")
         .response::<Vec<ManagedCertificate>>()
         .get("/managed-certificates/{id}", Permission::Cluster, "An automatic certificate", read)
         .put("/managed-certificates/{id}", Permission::Cluster, "Record the state of an automatic certificate", update)

@@ -6,21 +6,28 @@ mod app;
 mod artifact;
 mod attach;
 mod backup;
+mod build;
 mod cluster;
 mod cors;
 mod deployment;
 mod endpoints;
+mod environment;
 mod event;
 mod formation;
 mod history;
 mod job;
 mod log;
+mod log_search;
 mod managed_certificate;
+mod metrics;
 mod network;
+mod notification;
 mod openapi;
+mod overview;
 mod people;
 mod platform_guard;
 mod release;
+mod repository;
 mod request_log;
 mod resource;
 mod route;
@@ -56,6 +63,13 @@ fn endpoints() -> Endpoints {
         .merge(app::endpoints())
         .merge(artifact::endpoints())
         .merge(backup::endpoints())
+        .merge(build::endpoints())
+        .merge(environment::endpoints())
+        .merge(log_search::endpoints())
+        .merge(metrics::endpoints())
+        .merge(notification::endpoints())
+        .merge(overview::endpoints())
+        .merge(repository::endpoints())
         .merge(cluster::endpoints())
         .merge(deployment::endpoints())
         .merge(event::endpoints())

@@ -15,6 +15,8 @@ use crate::auth::Permission;
 use crate::input::{Field, Kind};
 
 const SCHEMAS: &str = "#/components/schemas/";
+/// A request may omit fields that every response has, so each object in a request has a schema of its own.
+const REQUEST_SUFFIX: &str = "Request";
 
 /// Returns the schema of one type, and adds the named types that it uses to the generator.
 pub(super) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
@@ -25,8 +27,14 @@ pub(super) struct Operation {
     pub(super) path: &'static str,
     pub(super) permission: Permission,
     pub(super) summary: &'static str,
+    pub(super) query: Vec<QuerySchema>,
     pub(super) request: Option<RequestSchema>,
     pub(super) response: Option<SchemaFn>,
+}
+
+pub(super) enum QuerySchema {
+    One { name: &'static str, description: &'static str, schema: SchemaFn },
+    Fields(SchemaFn),
 }
 
 pub(super) struct RequestSchema {
@@ -47,6 +55,10 @@ pub(super) fn document(operations: &[Operation]) -> Value {
     for request in operations.iter().filter_map(|operation| operation.request.as_ref()) {
         add_limits(&mut json!((request.schema)(&mut generator)), Kind::Object(request.limits), &mut schemas);
     }
+    for name in generator.definitions().keys() {
+        mark_required(&mut schemas[name]);
+    }
+
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Flynn controller", "version": env!("CARGO_PKG_VERSION") },
@@ -69,14 +81,28 @@ impl Operation {
         self.summary.split(['(', ';']).next().unwrap_or_default().trim_end()
     }
 
+    /// Returns a name such as `getAppsByAppJobs`, which lasts as long as the path does.
+    fn id(&self) -> String {
+        let mut id = self.method.as_str().to_ascii_lowercase();
+        for word in self.path.replace('{', "by-").split(|c: char| !c.is_ascii_alphanumeric()) {
+            if let Some((first, rest)) = word.split_at_checked(1) {
+                id += &(first.to_ascii_uppercase() + rest);
+            }
+        }
+        id
+    }
+
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {
-        let parameters: Vec<_> = self
+        let mut parameters: Vec<_> = self
             .path
             .split('/')
             .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
             .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
             .collect();
+        parameters.extend(self.query.iter().flat_map(|query| query.describe(generator)));
+
         let mut operation = json!({
+            "operationId": self.id(),
             "summary": self.summary,
             "parameters": parameters,
             "responses": {
@@ -87,7 +113,8 @@ impl Operation {
             },
         });
         if let Some(request) = &self.request {
-            operation["requestBody"] = json!({ "content": json_content(&(request.schema)(generator)) });
+            let reference = (request.schema)(generator).into_object().reference.unwrap_or_default();
+            operation["requestBody"] = json!({ "content": json_content(&Schema::new_ref(reference + REQUEST_SUFFIX)) });
         }
         if let Some(schema) = self.response {
             operation["responses"]["200"]["content"] = json_content(&schema(generator));
@@ -96,11 +123,38 @@ impl Operation {
     }
 }
 
+impl QuerySchema {
+    fn describe(&self, generator: &mut SchemaGenerator) -> Vec<Value> {
+        match self {
+            Self::One { name, description, schema } => {
+                vec![json!({ "name": name, "in": "query", "description": description, "schema": schema(generator) })]
+            }
+            Self::Fields(schema) => {
+                let fields = schema(generator).into_object().object.unwrap_or_default().properties;
+                fields.iter().map(|(name, schema)| json!({ "name": name, "in": "query", "schema": schema })).collect()
+            }
+        }
+    }
+}
+
+/// The generator gives a default to exactly those fields that serde never omits.
+fn mark_required(schema: &mut Value) {
+    let mut required = schema["required"].as_array().cloned().unwrap_or_default();
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        if field.get("default").is_some() {
+            required.push(json!(name));
+        }
+    }
+    if !required.is_empty() {
+        schema["required"] = required.into();
+    }
+}
+
 fn json_content(schema: &Schema) -> Value {
     json!({ "application/json": { "schema": schema } })
 }
 
-/// Adds the limits of `kind` to `schema`, and to the named `schemas` that it refers to.
+/// Adds the limits of `kind` to `schema`, and lets it refer to copies of the named `schemas` that have their limits too.
 fn add_limits(schema: &mut Value, kind: Kind, schemas: &mut Value) {
     // serde's defaults would mislead: an omitted field may be refused, or keep its stored value.
     if let Some(keywords) = schema.as_object_mut() {
@@ -113,8 +167,10 @@ fn add_limits(schema: &mut Value, kind: Kind, schemas: &mut Value) {
     if let Some(name) = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(SCHEMAS)) {
         // The other named types are enums, which need no limit.
         if matches!(kind, Kind::Object(_)) {
-            let mut target = schemas[name].take();
+            let mut target = schemas[name].clone();
             add_limits(&mut target, kind, schemas);
+            let name = format!("{name}{REQUEST_SUFFIX}");
+            schema["$ref"] = format!("{SCHEMAS}{name}").into();
             schemas[name] = target;
         }
         return;

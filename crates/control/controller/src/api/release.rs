@@ -28,21 +28,21 @@ use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::history;
 use crate::input::{Input, ReleaseRef};
+use crate::input::{Page, QueryInput};
 use crate::state::ApiState;
 use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/releases", Permission::AnyCaller, "All releases, newest first", list)
-        .post(
-            "/releases",
-            Permission::AnyCaller,
-            "Create a release (?description=); ?restored=true keeps the privileges that it had elsewhere",
-            create,
-        )
+        .query::<Page>()
+        .post("/releases", Permission::AnyCaller, "Create a release", create)
+        .parameter::<String>("description", "The text for the history")
+        .parameter::<bool>("restored", "Keeps the privileges that the release had elsewhere")
         .request::<Release>()
         .get("/releases/{id}", Permission::Release(Action::Read), "A release", read)
         .get("/apps/{app}/releases", Permission::App(Action::Read), "Releases of an app, newest first", list_of_app)
+        .query::<Page>()
         .delete(
             "/apps/{app}/releases/{id}",
             Permission::App(Action::Deploy),
@@ -61,13 +61,20 @@ pub(super) fn endpoints() -> Endpoints {
             "Set the current release without a deployment",
             set_current,
         )
+        .forcible()
         .request::<ReleaseRef>()
 }
 
-async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Release>>> {
+async fn list(
+    State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
+    caller: Caller,
+) -> Result<Json<Vec<Release>>> {
     let sql = &mut *api.sql().await?;
     let releases = store::release::list(sql).await?;
-    Ok(Json(caller.filter(sql, releases, |release| vec![&release.app_id]).await?))
+    Ok(Json(
+        page.of(caller.filter(sql, releases, |release| vec![&release.app_id]).await?, |release| release.id.clone())?,
+    ))
 }
 
 async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Release>> {
@@ -76,10 +83,11 @@ async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Jso
 
 async fn list_of_app(
     State(api): State<ApiState>,
+    QueryInput(page): QueryInput<Page>,
     Authorized(app): Authorized,
 ) -> Result<Json<Vec<WithAuthor<Release>>>> {
     let mut sql = api.sql().await?;
-    Ok(Json(store::release::of_app(&mut sql, app.uuid()?).await?))
+    Ok(Json(page.of(store::release::of_app(&mut sql, app.uuid()?).await?, |release| release.object.id.clone())?))
 }
 
 async fn create(

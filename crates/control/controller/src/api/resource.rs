@@ -52,12 +52,8 @@ pub(super) fn endpoints() -> Endpoints {
         )
         .request::<DatabaseLimits>()
         .get("/providers/{provider}/resources", Permission::AnyCaller, "Resources of a provider", list_of_provider)
-        .post(
-            "/providers/{provider}/resources",
-            Permission::AnyCaller,
-            "Provision a resource (?as=NAME)",
-            provision::provision,
-        )
+        .post("/providers/{provider}/resources", Permission::AnyCaller, "Provision a resource", provision::provision)
+        .parameter::<String>("as", "The name of the attachment")
         .request::<ResourceReq>()
         .get("/providers/{provider}/resources/{id}", Permission::Resource(Action::Read), "A resource", read)
         .put("/providers/{provider}/resources/{id}", Permission::Cluster, "Record a resource that exists", record)
@@ -71,15 +67,18 @@ pub(super) fn endpoints() -> Endpoints {
         .put(
             "/providers/{provider}/resources/{id}/apps/{app}",
             Permission::App(Action::Deploy),
-            "Attach a resource to an app (?as=NAME, ?main=true)",
+            "Attach a resource to an app",
             attach,
         )
+        .parameter::<String>("as", "The name of the attachment")
+        .parameter::<bool>("main", "Makes it the app's main resource")
         .delete(
             "/providers/{provider}/resources/{id}/apps/{app}",
             Permission::App(Action::Deploy),
             "Detach a resource from an app",
             detach,
         )
+        .forcible()
 }
 
 async fn list_providers(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Provider>>> {

@@ -6,6 +6,7 @@ pub(super) mod domain;
 mod ownership;
 mod policy;
 mod rules;
+mod status;
 
 pub(super) use certificate::check as check_certificate;
 
@@ -28,14 +29,17 @@ use crate::store;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
+        .merge(status::endpoints())
         .get("/routes", Permission::AnyCaller, "All routes, newest first", list_all)
         .get("/apps/{app}/routes", Permission::App(Action::Read), "Routes of an app, newest first", list)
         .post("/apps/{app}/routes", Permission::App(Action::Deploy), "Create a route", create)
         .request::<Route>()
         .get("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Read), "A route", read)
         .put("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Deploy), "Replace a route", update)
+        .forcible()
         .request::<Route>()
         .delete("/apps/{app}/routes/{kind}/{id}", Permission::App(Action::Deploy), "Delete a route", delete)
+        .forcible()
         .merge(policy::endpoints())
 }
 

@@ -22,7 +22,8 @@ use crate::store;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/sinks", Permission::Cluster, "Log sinks as a list or a stream (?since=)", list_or_stream)
+        .get("/sinks", Permission::Cluster, "Log sinks as a list or a stream", list_or_stream)
+        .parameter::<String>("since", "A stream starts with the changes after this time")
         .response::<Vec<Sink>>()
         .post("/sinks", Permission::Cluster, "Create a log sink", create)
         .request::<Sink>()

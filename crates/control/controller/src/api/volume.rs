@@ -27,7 +27,8 @@ use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/volumes", Permission::Cluster, "Volumes as a list or a stream (?since=)", list_or_stream)
+        .get("/volumes", Permission::Cluster, "Volumes as a list or a stream", list_or_stream)
+        .parameter::<String>("since", "A stream starts with the changes after this time")
         .response::<Vec<Volume>>()
         .put("/volumes/{id}", Permission::Platform, "Record the state of a volume", record)
         .request::<Volume>()

@@ -45,6 +45,8 @@ const RECEIVER: &[&str] = &[
     "GET /upload-permission",
     "GET /providers",
     "POST /artifacts",
+    "POST /apps/{app}/builds",
+    "POST /builds/*",
     "POST /providers/{provider}/resources",
     "POST /apps/{app}/jobs/{job}/attach",
     "POST /apps/{app}/schedules",

@@ -17,6 +17,7 @@ pub use keys::Keys;
 pub(crate) use permission::{PathParameters, Permission};
 pub use token::{TokenError, TokenKey};
 
+use axum::extract::Request;
 use axum::http::HeaderMap;
 use chrono::{DateTime, Utc};
 use flynn_http::Authorization;
@@ -40,11 +41,22 @@ pub(crate) fn has_password(headers: &HeaderMap) -> bool {
     matches!(credentials(headers), Some(Credentials::Key(key)) if !key.expose().is_empty())
 }
 
+/// A credential that the controller has issued.
+#[derive(Clone)]
+pub(crate) struct IssuedToken {
+    pub(crate) secret: Secret,
+    /// A browser's login counts only where the dashboard's site has attached it to the request.
+    pub(crate) is_session: bool,
+}
+
 /// Returns the request's credential if it is one that the controller issues. Git may send it with any user name.
-pub(crate) fn issued_token(headers: &HeaderMap) -> Option<Secret> {
-    let (Credentials::Key(text) | Credentials::Token(text)) = credentials(headers)?;
+pub(crate) fn issued_token(request: &Request) -> Option<IssuedToken> {
+    if let Some(session) = request.extensions().get::<IssuedToken>() {
+        return Some(session.clone());
+    }
+    let (Credentials::Key(text) | Credentials::Token(text)) = credentials(request.headers())?;
     let text = text.expose().trim_start_matches("Bearer ");
-    text.starts_with(TOKEN_PREFIX).then(|| text.into())
+    text.starts_with(TOKEN_PREFIX).then(|| IssuedToken { secret: text.into(), is_session: false })
 }
 
 /// Authenticates a request by a key, or by the token of an outside issuer. Neither needs the database.

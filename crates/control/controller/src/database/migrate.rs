@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 12] = [
+const MIGRATIONS: [(i64, &str); 14] = [
     (1000, include_str!("../../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../../migrations/1002_limits.sql")),
@@ -19,6 +19,8 @@ const MIGRATIONS: [(i64, &str); 12] = [
     (1030, include_str!("../../migrations/1030_app_data.sql")),
     (1031, include_str!("../../migrations/1031_schedules.sql")),
     (1040, include_str!("../../migrations/1040_people.sql")),
+    (1050, include_str!("../../migrations/1050_builds.sql")),
+    (1051, include_str!("../../migrations/1051_notifications.sql")),
 ];
 
 /// Why a database cannot be used.

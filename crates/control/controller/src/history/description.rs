@@ -10,7 +10,11 @@ pub(super) fn of(before: &Release, after: &Release) -> String {
     let commit = after.meta.get(release_meta::COMMIT);
     let is_new_commit = commit != before.meta.get(release_meta::COMMIT);
     if after.artifact_ids != before.artifact_ids || is_new_commit {
-        return commit.map_or_else(|| "Deploy an image".to_owned(), |commit| format!("Deploy {commit:.7}"));
+        return match (commit, after.meta.get(release_meta::SOURCE)) {
+            (Some(commit), _) => format!("Deploy {commit:.7}"),
+            (None, Some(source)) => format!("Deploy the {source:.100}"),
+            (None, None) => "Deploy an image".to_owned(),
+        };
     }
 
     let (old, new) = (variables(before), variables(after));

@@ -9,7 +9,10 @@ use flynn_types::controller::{
 };
 use flynn_types::database::DatabaseLimits;
 use flynn_types::image::Artifact;
+use flynn_types::notification::{NewChannel, NotificationSettings};
+use flynn_types::overview::EnvFile;
 use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::source::{BuildProgress, RepositorySettings, Source};
 
 use super::schema::{Field, Kind};
 use super::{RequestBody, Rule};
@@ -28,6 +31,7 @@ const U32: Kind = Kind::Number(0, u32::MAX as i64);
 const U16: Kind = Kind::Number(0, u16::MAX as i64);
 /// For `varchar(255)` columns.
 const SHORT: Kind = Kind::Text(255);
+const URL: Kind = Kind::Text(2048);
 
 const COUNTS: Kind = Kind::Map(&Kind::Number(i64::MIN, i64::MAX));
 const TAGS: Kind = Kind::Map(&TEXT_MAP);
@@ -263,6 +267,18 @@ bodies! {
     Token: [], [
         ("id", SHORT), ("name", Kind::Text(100)), ("owner", SHORT), ("apps", NAMES), ("actions", NAMES), ("expires_at", TIME),
         ("last_used_at", TIME), ("created_at", TIME), ("secret", SHORT),
+    ];
+    Source: [], [("kind", SHORT), ("location", URL), ("branch", SHORT)];
+    BuildProgress: [], [
+        ("number", COUNT), ("output", Kind::Text(1 << 20)), ("state", SHORT), ("revision", LONG), ("message", LONG),
+        ("release", SHORT), ("error", LONG),
+    ];
+    RepositorySettings: [], [("url", URL), ("branch", SHORT), ("known_hosts", Kind::Text(8 << 10))];
+    EnvFile: [], [("text", Kind::Text(1 << 20))];
+    NewChannel: [], [("kind", SHORT), ("target", URL), ("team", SHORT), ("topics", NAMES)];
+    NotificationSettings: [], [
+        ("smtp_url", URL), ("smtp_user", SHORT), ("smtp_password", Kind::Text(1024)), ("mail_from", SHORT),
+        ("smtp_ca_certificate", LONG), ("allowed_networks", NAMES),
     ];
     AccessRecords: [], [("rows", Kind::List(&Kind::Any))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];

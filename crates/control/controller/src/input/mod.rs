@@ -4,6 +4,7 @@
 //! reported with the messages of the JSON schema validator that existing clients know.
 
 mod bodies;
+mod query;
 mod schema;
 
 use axum::extract::{FromRequest, Request};
@@ -16,6 +17,7 @@ use serde_json::{Map, Value};
 
 use crate::error::{Error, Result, invalid};
 pub(crate) use bodies::{AccessRecords, History, NewRole, ReleaseRef, RouteWithPolicy, STRATEGIES};
+pub(crate) use query::{Page, QueryInput};
 pub(crate) use schema::{Field, Kind};
 
 /// A validated and decoded body.

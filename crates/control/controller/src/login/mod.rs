@@ -1,12 +1,13 @@
-//! The site at which people log in: its pages, the endpoints behind them, and the OAuth issuer for the client.
+//! The dashboard's site: its pages, logging in, its way to the API, and the OAuth issuer for the client.
 //!
 //! To a browser, apps on sibling domains are the same *site*, so `SameSite` protects nothing here. Instead, all cookies have
 //! the prefix `__Host-`, and every request that changes something must come from this origin.
 //!
-//! **Invariant:** this site has no CORS, and the API takes no cookies.
+//! **Invariant:** this site has no CORS, and the API takes no cookies at any other name.
 //! **Invariant:** links are made from the configuration, never from a request's headers.
 
 mod account;
+mod api_gateway;
 mod cookies;
 mod invitation;
 mod oauth;
@@ -74,10 +75,14 @@ pub(crate) fn in_front_of(api_router: Router, api: ApiState) -> Router {
         .fallback(get(pages::index))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(api.clone());
-    api_router.layer(middleware::from_fn_with_state((api, site), dispatch))
+    api_router.clone().layer(middleware::from_fn_with_state((api, site, api_router), dispatch))
 }
 
-async fn dispatch(State((api, mut site)): State<(ApiState, Router)>, mut request: Request, next: Next) -> Response {
+async fn dispatch(
+    State((api, mut site, api_router)): State<(ApiState, Router, Router)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).or(request.uri().host());
     let name = host.and_then(|host| host.split(':').next()).unwrap_or_default().trim_end_matches('.');
     let Some(domain) = api.config.dashboard_domains().into_iter().find(|domain| domain.eq_ignore_ascii_case(name))
@@ -86,10 +91,12 @@ async fn dispatch(State((api, mut site)): State<(ApiState, Router)>, mut request
     };
     let origin = format!("https://{domain}");
 
-    // The endpoints for the client read no cookies.
-    let needs_origin =
-        !matches!(*request.method(), Method::GET | Method::HEAD) && !request.uri().path().starts_with("/oauth/");
-    let is_foreign = needs_origin && request.headers().get(header::ORIGIN).is_none_or(|sent| *sent != origin);
+    let api_target = api_gateway::target(&request);
+    let is_foreign = is_foreign(&request, &origin, api_target.is_some());
+    if let Some(target) = api_target.filter(|_| !is_foreign) {
+        return with_security_headers(api_gateway::forward(api_router, request, target).await);
+    }
+
     let draft = audit::Draft::of(&request);
     // The API's router has left the parameters of its own paths there.
     request.extensions_mut().clear();
@@ -102,8 +109,27 @@ async fn dispatch(State((api, mut site)): State<(ApiState, Router)>, mut request
     };
 
     let response = tokio::time::timeout(api.config.request_timeout, draft.record(&api, handling)).await;
-    let mut response =
-        response.map_err(|_| Error::from(ApiError::unavailable("the database does not answer"))).into_response();
+    with_security_headers(
+        response.map_err(|_| Error::from(ApiError::unavailable("the database does not answer"))).into_response(),
+    )
+}
+
+/// Whether a page of another origin may have caused a request that only our own pages may make.
+fn is_foreign(request: &Request, origin: &str, is_for_api: bool) -> bool {
+    let headers = request.headers();
+    // The endpoints for the client read no cookies.
+    if request.uri().path().starts_with("/oauth/") {
+        return false;
+    }
+    // A WebSocket starts with a GET.
+    if !matches!(*request.method(), Method::GET | Method::HEAD) || headers.contains_key(header::UPGRADE) {
+        return headers.get(header::ORIGIN).is_none_or(|sent| sent != origin);
+    }
+    // Another page could not read the response, but it could time it, or start a backup.
+    is_for_api && headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+}
+
+fn with_security_headers(mut response: Response) -> Response {
     for (name, value) in SECURITY_HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }

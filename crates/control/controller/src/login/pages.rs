@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::{Value, json};
 use tokio_util::io::ReaderStream;
@@ -30,7 +30,11 @@ pub(super) async fn index(State(api): State<ApiState>) -> Result<Response> {
     file(&api, "index.html", "text/html; charset=utf-8").await
 }
 
-pub(super) async fn asset(State(api): State<ApiState>, Path(name): Path<String>) -> Result<Response> {
+pub(super) async fn asset(
+    State(api): State<ApiState>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response> {
     let content_type = match name.rsplit('.').next().filter(|_| !name.contains('/')) {
         Some("js") => "text/javascript",
         Some("css") => "text/css",
@@ -39,7 +43,14 @@ pub(super) async fn asset(State(api): State<ApiState>, Path(name): Path<String>)
         _ => return Err(Error::NotFound),
     };
     // The name has a hash of the content.
-    let caching = [(header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
+    let caching = [(header::CACHE_CONTROL, "public, max-age=31536000, immutable"), (header::VARY, "accept-encoding")];
+
+    let encodings = headers.get(header::ACCEPT_ENCODING).and_then(|list| list.to_str().ok()).unwrap_or_default();
+    if encodings.split(',').any(|encoding| encoding.trim() == "gzip")
+        && let Ok(compressed) = file(&api, &format!("assets/{name}.gz"), content_type).await
+    {
+        return Ok((caching, [(header::CONTENT_ENCODING, "gzip")], compressed).into_response());
+    }
     Ok((caching, file(&api, &format!("assets/{name}"), content_type).await?).into_response())
 }
 

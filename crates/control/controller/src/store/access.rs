@@ -18,7 +18,7 @@ pub(crate) struct OwnedApp {
     pub(crate) is_protected: bool,
 }
 
-fn owned(row: &PgRow) -> sqlx::Result<OwnedApp> {
+pub(super) fn owned(row: &PgRow) -> sqlx::Result<OwnedApp> {
     let app = app::app(row)?;
     let team = if app.is_system() { String::new() } else { row.or_default("team")? };
     Ok(OwnedApp { id: row.try_get("app_id")?, app, team, is_protected: row.try_get("is_protected")? })

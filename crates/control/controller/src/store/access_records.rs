@@ -1,4 +1,5 @@
-//! Copies teams, people, roles, tokens and the audit log from the controller of a backup to that of a running cluster.
+//! Copies teams, people, roles, tokens, the audit log, connected repositories and notification channels from the controller
+//! of a backup to that of a running cluster.
 //!
 //! Rows name their apps, because a restored app may have another id. A row never replaces an existing one, and never comes
 //! back after it was removed.
@@ -22,7 +23,27 @@ struct Table {
     import: &'static str,
 }
 
-const TABLES: [Table; 5] = [
+const TABLES: [Table; 8] = [
+    Table {
+        name: "repositories",
+        export: "SELECT r.*, a.name AS app FROM repositories r JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL",
+        // The row of a deleted app has the webhook's id, which the restored app takes over.
+        import: "(id, app_id, settings, is_from_admin, deploy_key, private_key, signing_key)
+            SELECT id, a.app_id, settings, is_from_admin, deploy_key, private_key, signing_key FROM saved
+            JOIN apps a ON a.name = source->>'app' AND a.deleted_at IS NULL WHERE a.app_id NOT IN (SELECT app_id FROM repositories)
+            ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id
+            WHERE repositories.app_id IN (SELECT app_id FROM apps WHERE deleted_at IS NOT NULL)",
+    },
+    Table {
+        name: "notification_channels",
+        export: "TABLE notification_channels",
+        import: "SELECT (jsonb_populate_record(NULL::notification_channels, source)).* FROM saved ON CONFLICT DO NOTHING",
+    },
+    Table {
+        name: "notification_settings",
+        export: "TABLE notification_settings",
+        import: "SELECT id, settings FROM saved ON CONFLICT DO NOTHING",
+    },
     Table {
         name: "teams",
         export: "TABLE teams",

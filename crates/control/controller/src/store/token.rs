@@ -11,7 +11,7 @@ use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
 use super::{Columns as _, all};
-use crate::auth::{Caller, Rights, Scope};
+use crate::auth::{Caller, IssuedToken, Rights, Scope};
 use crate::error::Result;
 
 /// The purpose of a token. No token is accepted for another.
@@ -101,15 +101,17 @@ pub(crate) async fn insert(sql: &mut PgConnection, kind: Kind, new: NewToken<'_>
 }
 
 /// Finds a token with its owner's present roles, in one query because every request makes it.
-pub(crate) async fn bearer(sql: &mut PgConnection, secret: &Secret) -> Result<Option<Bearer>> {
+pub(crate) async fn bearer(sql: &mut PgConnection, token: &IssuedToken) -> Result<Option<Bearer>> {
     let query = sqlx::query(
         "SELECT t.id, t.kind, t.email, t.name, t.app_ids, t.actions, u.is_admin, t.expires_at <= now() AS has_expired,
            t.last_used_at > now() - interval '1 minute' AS was_just_used,
            (SELECT json_object_agg(team, role) FROM grants WHERE email = t.email AND team IS NOT NULL) AS teams,
            (SELECT json_object_agg(app_id, role) FROM grants WHERE email = t.email AND team IS NULL) AS apps
-         FROM tokens t LEFT JOIN users u USING (email) WHERE hash = $1 AND kind IN ('api', 'access')",
+         FROM tokens t LEFT JOIN users u USING (email) WHERE hash = $1 AND kind IN ('api', 'access', 'session') AND (kind = 'session') = $2",
     );
-    let Some(row) = query.bind(hash(secret)).fetch_optional(sql).await? else { return Ok(None) };
+    let Some(row) = query.bind(hash(&token.secret)).bind(token.is_session).fetch_optional(sql).await? else {
+        return Ok(None);
+    };
 
     let (email, credential): (Option<String>, String) = (row.try_get("email")?, row.try_get("name")?);
     let is_api = row.try_get::<&str, _>("kind")? == Kind::Api.as_str();

@@ -132,6 +132,17 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
     let volume: Volume = Volume { id: fresh(), host_id: "h1".into(), ..Volume::default() };
     let process = json!({ "args": ["a"] });
     let list = [
+        ("post", "/apps/{app}/builds", "/apps/shop/builds".into(), json!({ "kind": "example", "location": "static" })),
+        ("post", "/builds/{id}/progress", format!("/builds/{}/progress", fresh()), json!({})),
+        ("put", "/apps/{app}/repository", "/apps/shop/repository".into(), json!({ "url": "https://example.com/a" })),
+        ("post", "/env-files", "/env-files".into(), json!({})),
+        (
+            "post",
+            "/notification-channels",
+            "/notification-channels".into(),
+            json!({ "kind": "slack", "target": "https://example.com" }),
+        ),
+        ("put", "/notification-settings", "/notification-settings".into(), json!({})),
         ("put", "/teams/{team}/quota", "/teams/default/quota".into(), json!({})),
         (
             "put",
@@ -311,7 +322,10 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 18] = [
+const BODILESS: [&str; 21] = [
+    "/builds/claim",
+    "/notification-channels/{id}/test",
+    "/webhooks/git/{id}",
     "/teams/{team}",
     "/users/{email}/admin",
     "/apps/{app}/jobs/{job}/exec",
@@ -355,8 +369,9 @@ async fn odd_paths_and_queries_cause_no_server_error() {
                 let response = controller.raw(method.clone(), &url, &headers, &body.to_string()).await;
                 let status = response.status.as_u16();
                 // Without discovery there are no hosts, no logs, no backups and no network policy.
-                let lacks_others =
-                    ["/hosts", "stats", "/log", "/backup", "/network"].iter().any(|part| path.contains(part));
+                let lacks_others = ["/hosts", "stats", "/log", "/backup", "/network", "/metrics", "/report"]
+                    .iter()
+                    .any(|part| path.contains(part));
                 assert!(status < 500 || lacks_others, "{method} {url:.100}: {status} {}", response.text());
             }
         }

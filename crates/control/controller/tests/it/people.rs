@@ -2,8 +2,11 @@
 
 mod audit_log;
 mod boundaries;
+mod builds;
+mod dashboard;
 mod endpoint_table;
 mod logins;
+mod notifications;
 mod teamwork;
 
 use base64::Engine as _;

@@ -3,6 +3,7 @@
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_membership::Policy;
 use flynn_types::database::DatabaseUsage;
+use flynn_types::notification::Topic;
 use flynn_types::sirenia::Role;
 
 use super::records::{CertificateSource, Records};
@@ -28,7 +29,9 @@ impl Report {
 
     pub(super) fn warn_of_lost_majority(&mut self) {
         let absent = self.absent_hosts().collect::<Vec<_>>().join(", ");
-        self.warn(
+        self.alert(
+            Topic::HostDown,
+            "",
             format!("the cluster has no majority of its hosts, because these are down: {absent}"),
             "start them; if they are gone for good, type flynn-host recover",
         );
@@ -44,11 +47,13 @@ impl Report {
                 } else {
                     "start it".to_owned()
                 };
-                self.warn(format!("{id} is {state}"), remedy);
+                self.alert(Topic::HostDown, &id, format!("{id} is {state}"), remedy);
             }
             if let Some(percent) = disk_used_percent.filter(|percent| *percent >= DISK_WARNING_PERCENT) {
                 let when = if percent >= DISK_ALARM_PERCENT { "now" } else { "soon" };
-                self.warn(
+                self.alert(
+                    Topic::DiskFilling,
+                    &id,
                     format!("the disk of {id} is {percent} % full"),
                     format!(
                         "enlarge it {when}, or delete data; flynn-host volume gc deletes volumes that nothing uses"
@@ -150,6 +155,7 @@ impl Report {
     }
 
     pub(super) fn add_records(&mut self, records: Records, now: DateTime<Utc>) {
+        self.is_complete = true;
         for ((app, kind), reason) in &records.waiting_jobs {
             self.warn(format!("a job of {app}.{kind} does not run: {reason}"), self.remedy_for_job(app, reason));
         }
@@ -169,13 +175,20 @@ impl Report {
                 }
                 CertificateSource::Automatic => "flynn -a router log says why it is not renewed".to_owned(),
             };
-            self.warn(format!("the certificate of {} {}", row.domain, ending(row.expires_at, now)), remedy);
+            self.alert(
+                Topic::CertificateEnding,
+                &row.domain,
+                format!("the certificate of {} {}", row.domain, ending(row.expires_at, now)),
+                remedy,
+            );
             self.certificates.push(row);
         }
 
         self.last_backup = records.last_backup;
         if self.last_backup.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
-            self.warn(
+            self.alert(
+                Topic::NoBackup,
+                "",
                 format!("there is no backup from the last {BACKUP_WARNING_DAYS} days"),
                 "type flynn cluster backup --file FILE",
             );

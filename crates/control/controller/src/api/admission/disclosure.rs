@@ -19,11 +19,13 @@ pub(super) async fn review(
     api: &ApiState,
     caller: &Caller,
     operation: &Operation,
+    wants_secrets: bool,
     response: Response,
 ) -> Result<Response> {
     let (may_reveal, is_harmless) = audit::with(|draft| (draft.may_reveal == Some(true), draft.is_harmless));
     let clearance = match caller.component() {
         _ if is_harmless => return Ok(response),
+        _ if !wants_secrets => Clearance::Nothing,
         Some(Component::Router | Component::Worker | Component::Scheduler) => return Ok(response),
         Some(Component::Status) => Clearance::Nothing,
         None if caller.is_admin() => Clearance::Everything,

@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use axum::http::HeaderMap;
 use axum::response::Response;
-use flynn_types::secret::Secret;
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use crate::auth::{self, Authorized, Caller, PathParameters, Permission, Revocation};
+use crate::auth::{Authorized, Caller, IssuedToken, PathParameters, Permission, Revocation};
 use crate::error::{Error, Result};
 use crate::state::ApiState;
 use crate::store;
@@ -20,7 +18,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The reasons for which a request was admitted.
 struct Admission {
     api: ApiState,
-    secret: Secret,
+    token: IssuedToken,
     caller: Caller,
     permission: Permission,
     /// The id stays valid when the app is renamed.
@@ -31,15 +29,15 @@ struct Admission {
 pub(super) fn watch(
     api: &ApiState,
     caller: &Caller,
-    headers: &HeaderMap,
+    token: Option<IssuedToken>,
     permission: Permission,
     app: Option<&Authorized>,
 ) -> Revocation {
-    let Some(secret) = auth::issued_token(headers).filter(|_| caller.is_revocable()) else {
+    let Some(token) = token.filter(|_| caller.is_revocable()) else {
         return Revocation(Arc::new(|| std::future::pending().boxed()));
     };
     let app_id = app.map(|Authorized(app)| app.id.clone());
-    let admission = Arc::new(Admission { api: api.clone(), secret, caller: caller.clone(), permission, app_id });
+    let admission = Arc::new(Admission { api: api.clone(), token, caller: caller.clone(), permission, app_id });
     Revocation(Arc::new(move || admission.clone().wait_until_lost().boxed()))
 }
 
@@ -72,7 +70,7 @@ impl Admission {
     }
 
     async fn recheck(&self) -> Result<()> {
-        let bearer = store::token::bearer(&mut *self.api.sql().await?, &self.secret).await?;
+        let bearer = store::token::bearer(&mut *self.api.sql().await?, &self.token).await?;
         // A terminal outlasts a login's access token.
         let bearer = bearer.filter(|bearer| !bearer.has_expired || bearer.caller.api_token.is_none());
         let caller = bearer.ok_or(Error::Concealed)?.caller;

@@ -189,6 +189,21 @@ impl JobPlan {
         Ok(plan)
     }
 
+    /// Starts the job with a terminal of this size, whose output stays out of the app's log. Dropping the guard stops the job.
+    pub(super) async fn start_with_terminal(
+        mut self,
+        api: &ApiState,
+        lines: u16,
+        columns: u16,
+    ) -> Result<(Connection, StopGuard)> {
+        self.new = NewJob { tty: true, disable_log: true, lines, columns, env: super::terminal::env(), ..self.new };
+        let (job, connection) = self.start_anywhere(api, AttachMode::Plain).await?;
+
+        let client = hosts::find(api, &job.host_id).await?.client;
+        let guard = StopGuard { client, id: job.id, tasks: api.tasks.clone(), disarmed: false };
+        Ok((connection.ok_or_else(|| ApiError::internal("the host has not attached"))?, guard))
+    }
+
     async fn check_quota(&mut self, api: &ApiState) -> Result<()> {
         let demand = Demand::of_job(&self.new.resources);
         self.new.meta.insert(quota::MEMORY_META.to_owned(), demand.memory_bytes.to_string());
@@ -315,7 +330,7 @@ async fn wait_until_running(receiver: &mut AttachReceiver) -> Result<()> {
 }
 
 /// Stops a job when dropped, unless disarmed: the host's response may be lost, or the client may disconnect.
-struct StopGuard {
+pub(super) struct StopGuard {
     client: Client,
     id: String,
     tasks: TaskTracker,

@@ -7,7 +7,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_types::access::Action;
-use flynn_types::controller::{Job, JobState, JobUsage};
+use flynn_types::controller::{App, Job, JobState, JobUsage};
 use flynn_types::host::exec::PROTOCOL;
 use futures_util::StreamExt as _;
 use hyper_util::rt::TokioIo;
@@ -52,6 +52,7 @@ async fn restart(
     if app.is_system() {
         return Err(invalid("", "the jobs of a system app restart in an order of their own: restart the whole app"));
     }
+    crate::audit::describe(format!("Restart {}", job.name().as_ref().unwrap_or(&job.kind)));
     scheduler::restart(&api, &job.uuid).await
 }
 
@@ -63,13 +64,7 @@ async fn exec(
     Path((_, job)): Path<(String, String)>,
     mut request: Request,
 ) -> Result<Response> {
-    let job = find(&api, &app, &job).await?;
-    if !caller.is_admin() && !is_ordinary(&api, &job).await? {
-        return Err(forbidden("entering a build, a one-off job or a system app requires a cluster key"));
-    }
-    if !matches!(job.state, Some(JobState::Starting | JobState::Up)) {
-        return Err(invalid("", format!("job {} is not running", job.name().unwrap_or(job.uuid))));
-    }
+    let job = find_enterable(&api, &caller, &app, &job).await?;
 
     let upgrade = hyper::upgrade::on(&mut request);
     // The upgraded connection starts after the body, so the body has to be read.
@@ -82,6 +77,18 @@ async fn exec(
     })));
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, PROTOCOL)])
         .into_response())
+}
+
+/// Finds a running job in which the caller may run commands.
+pub(super) async fn find_enterable(api: &ApiState, caller: &Caller, app: &App, job: &str) -> Result<Job> {
+    let job = find(api, app, job).await?;
+    if !caller.is_admin() && !is_ordinary(api, &job).await? {
+        return Err(forbidden("entering a build, a one-off job or a system app requires a cluster key"));
+    }
+    if !matches!(job.state, Some(JobState::Starting | JobState::Up)) {
+        return Err(invalid("", format!("job {} is not running", job.name().unwrap_or(job.uuid))));
+    }
+    Ok(job)
 }
 
 /// Whether the job has no privileges or secrets beyond those of the code that a token for its app could deploy.

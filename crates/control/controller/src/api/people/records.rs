@@ -16,13 +16,16 @@ use crate::store::{self};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get(
-            "/audit",
-            Permission::AnyCaller,
-            "The audit log, newest first (?actor= team= app= kind= since= before_id= count=)",
-            audit_log,
-        )
-        .get("/access-records/{table}", Permission::Cluster, "A page of records for a restore (?after=)", export)
+        .get("/audit", Permission::AnyCaller, "The audit log, newest first", audit_log)
+        .parameter::<String>("actor", "Only what this person did")
+        .parameter::<String>("team", "Only entries of this team")
+        .parameter::<String>("app", "Only entries of the app with this name")
+        .parameter::<String>("kind", "change, reveal, login or refusal")
+        .parameter::<String>("since", "A time in RFC 3339")
+        .parameter::<i64>("before_id", "The last entry of the previous page")
+        .parameter::<u32>("count", "The most entries to return, up to 1,000")
+        .get("/access-records/{table}", Permission::Cluster, "A page of records for a restore", export)
+        .parameter::<String>("after", "The last id of the previous page")
         .post("/access-records/{table}", Permission::Cluster, "Add the records of a backup", import)
         .request::<AccessRecords>()
 }

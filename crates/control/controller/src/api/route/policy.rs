@@ -25,12 +25,8 @@ const MAX_ENTRIES: usize = 1000;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get(
-            "/route-policies",
-            Permission::Cluster,
-            "Policies of all routes, or of one (?route=), by route id",
-            list_all,
-        )
+        .get("/route-policies", Permission::Cluster, "Policies of all routes, or of one, by route id", list_all)
+        .parameter::<String>("route", "The id of one route")
         .get(
             "/apps/{app}/route-policies",
             Permission::App(Action::Read),

@@ -39,9 +39,10 @@ pub(super) fn endpoints() -> Endpoints {
         .delete(
             "/apps/{app}/volume-mounts/{type}",
             Permission::App(Action::Deploy),
-            "Remove such a path (?path=); the volumes stay",
+            "Remove such a path; the volumes stay",
             delete,
         )
+        .parameter::<String>("path", "The path to remove")
 }
 
 async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<VolumeMount>>> {

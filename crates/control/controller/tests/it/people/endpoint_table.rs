@@ -41,6 +41,7 @@ fn url(company: &Company, pattern: &str) -> String {
         "{release}" => &company.release.id,
         "{job}" => JOB,
         "{team}" => "web",
+        "{name}" => "SECRET",
         "{provider}" => "db",
         "{kind}" => "http",
         "{email}" => "colleague@example.com",
@@ -58,6 +59,9 @@ fn body(company: &Company, method: &Method, pattern: &str) -> Value {
         "/providers/{provider}/resources" => json!({ "apps": ["shop"] }),
         "/tokens" => json!({ "name": "new", "apps": ["shop"], "actions": ["deploy"] }),
         "/invitations" => json!({ "email": "new@example.com", "team": "web" }),
+        "/apps/{app}/builds" => json!({ "kind": "example", "location": "static" }),
+        "/apps/{app}/repository" => json!({ "url": "https://example.com/shop.git" }),
+        "/notification-channels" => json!({ "kind": "slack", "target": "https://example.com", "team": "web" }),
         "/artifacts" => super::boundaries::uploaded_image(),
         _ if pattern.ends_with("{email}") => json!({ "role": "viewer" }),
         _ => json!({}),
@@ -139,8 +143,18 @@ async fn no_secret_reaches_a_viewer_or_another_team() {
     assert_eq!(leaks(&company, &developer).await, [""; 0]);
     assert!(!company.controller.get("/audit?count=1000").await.text().contains(MARKER));
 
-    for list in ["/apps", "/releases", "/routes", "/resources", "/active-jobs", "/events", "/audit", "/users", "/teams"]
-    {
+    for list in [
+        "/apps",
+        "/app-summaries",
+        "/releases",
+        "/routes",
+        "/resources",
+        "/active-jobs",
+        "/events",
+        "/audit",
+        "/users",
+        "/teams",
+    ] {
         let text = stranger.get(list).await.json::<Value>().to_string();
         assert!(![&company.shop.id, "\"shop", "viewer@"].iter().any(|part| text.contains(part)), "{list}: {text}");
     }

@@ -1,0 +1,42 @@
+//! Single variables, and `.env` files. Variables are changed by a new release.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use flynn_types::access::Action;
+use flynn_types::overview::{EnvFile, Variable};
+
+use crate::api::endpoints::Endpoints;
+use crate::app_data::AppData;
+use crate::audit;
+use crate::auth::{Authorized, Permission};
+use crate::error::{Error, Result, invalid};
+use crate::input::Input;
+use crate::state::ApiState;
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .get("/apps/{app}/env/{name}", Permission::App(Action::Reveal), "The value of one variable", reveal)
+        .post("/env-files", Permission::AnyCaller, "Read a .env file as the client does, without storing it", parse)
+        .request::<EnvFile>()
+}
+
+async fn reveal(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, name)): Path<(String, String)>,
+) -> Result<Json<Variable>> {
+    let mut sql = api.sql().await?;
+    let release = super::release::current_of(&mut sql, &app).await?.unwrap_or_default();
+    let value = AppData::of(&mut sql, &app).await?.add_to(release).env.remove(&name).ok_or(Error::NotFound)?;
+    drop(sql);
+
+    audit::write_reveal(&api, [name.clone()].into()).await?;
+    Ok(Json(Variable { name, value }))
+}
+
+async fn parse(Input(file): Input<EnvFile>) -> Result<Json<Vec<Variable>>> {
+    audit::with(|draft| draft.is_due = false);
+    let text = flynn_text::decode(file.text.as_bytes()).map_err(|err| invalid("", err.to_string()))?;
+    let pairs = flynn_text::dotenv::parse(&text).map_err(|err| invalid("", err.to_string()))?;
+    Ok(Json(pairs.into_iter().map(|(name, value)| Variable { name, value }).collect()))
+}
