@@ -117,7 +117,8 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
         std::io::copy(&mut std::io::stdin(), &mut source).context("read the code from the standard input")?;
         let changes = options.release.changes();
         let source: PathBuf = Path::new(source.path()).to_owned();
-        let request = DeployRequest { app: options.app, revision: options.revision, changes, source };
+        let request =
+            DeployRequest { app: options.app, revision: options.revision, message: String::new(), changes, source };
         Ok(runtime.block_on(receive(&config, &request, &out, &CancellationToken::new()))?)
     });
     exit_code(deployed, &out)

@@ -74,6 +74,9 @@ async fn rebuild_and_deploy(
     let describe = |err: &(dyn std::error::Error + 'static)| flynn_types::error::with_causes(err);
     let release = config.controller.app_release(&app.id).await.map_err(|err| describe(&err))?;
     let meta = release.map(|release| release.meta).unwrap_or_default();
+    if let Some(source) = meta.get(release_meta::SOURCE) {
+        return Err(format!("the running code was not pushed: fetch and build it again with `flynn deploy {source}`"));
+    }
     let dir = tempfile::tempdir().map_err(|err| describe(&err))?;
     let request = match origin(&meta) {
         Some(origin) => DeployRequest::from_origin(config, &app.id, &origin, "", dir.path()).await,

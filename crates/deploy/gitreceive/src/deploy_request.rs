@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use flynn_types::controller::release_meta;
+use flynn_types::controller::{App, release_meta};
+use flynn_types::source::SourceKind;
 
+use crate::app_settings::BuildSettings;
 use crate::config::Config;
 use crate::deploy::next_release::{self, Changes};
 use crate::git::export_commit::{self, GitLocation, Origin, SourceError};
@@ -15,12 +17,25 @@ pub struct DeployRequest {
     pub app: String,
     /// Identifies this version of the code.
     pub revision: String,
+    /// The first line of the commit's message.
+    pub message: String,
     pub changes: Changes,
     /// An uncompressed tar.
     pub source: PathBuf,
 }
 
 impl DeployRequest {
+    /// The app's settings describe its own code, so they hold neither for an image nor for an example.
+    pub(crate) fn build_settings(&self, app: &App) -> BuildSettings {
+        match self.changes.meta.get(release_meta::SOURCE).and_then(|source| source.split(' ').next()?.parse().ok()) {
+            Some(SourceKind::Image) => {
+                BuildSettings { dockerfile: Some("Dockerfile".into()), ..BuildSettings::default() }
+            }
+            Some(SourceKind::Example) => BuildSettings::default(),
+            _ => BuildSettings::of(app),
+        }
+    }
+
     /// Exports a pushed commit into `dir`.
     pub(crate) async fn from_commit(
         config: &Config,
@@ -32,7 +47,13 @@ impl DeployRequest {
         let source = dir.join("source.tar");
         export_commit::write(location, commit, &source, config.remote_access(Some(app_id))).await?;
         let changes = Changes::for_git(&[(release_meta::COMMIT, commit)]);
-        Ok(Self { app: app_id.to_owned(), revision: commit.to_owned(), changes, source })
+        Ok(Self {
+            app: app_id.to_owned(),
+            revision: commit.to_owned(),
+            message: location.subject(commit).await,
+            changes,
+            source,
+        })
     }
 
     /// Fetches a remote commit and exports it into `dir`. `job` is the id of the fetching job.
@@ -57,6 +78,12 @@ impl DeployRequest {
             (next_release::REVISION, revision),
             (next_release::JOB, job),
         ]);
-        Ok(Self { app: app.to_owned(), revision: revision.clone(), changes, source })
+        Ok(Self {
+            app: app.to_owned(),
+            revision: revision.clone(),
+            message: GitLocation::in_dir(&clone).subject(&commit).await,
+            changes,
+            source,
+        })
     }
 }

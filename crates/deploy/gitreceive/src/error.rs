@@ -7,6 +7,7 @@ use crate::build::source_scan::ScanError;
 use crate::build::stack_images::UnknownStack;
 use crate::deploy::process_type_checks::WebTypeRemoved;
 use crate::deploy::rollout::DeployError;
+use crate::git::export_commit::SourceError;
 use crate::one_off_job::JobError;
 
 /// Why nothing was deployed.
@@ -18,6 +19,10 @@ pub enum ReceiveError {
     Stack(#[from] UnknownStack),
     #[error("cannot {operation}")]
     Controller { operation: &'static str, source: ClientError },
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("fetching the code took more than ten minutes")]
+    SlowFetch,
     #[error(transparent)]
     Scan(#[from] ScanError),
     #[error(transparent)]
@@ -32,7 +37,7 @@ pub enum ReceiveError {
     Build(i32),
     #[error("the build ended without a result")]
     NoResult,
-    #[error("the build was stopped: the client disconnected")]
+    #[error("the build was stopped: the client disconnected, or somebody cancelled it")]
     Cancelled,
     #[error("the release command failed with exit status {0}: the app is unchanged")]
     ReleasePhase(i32),

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use flynn_http::{ClientError, ServerOptions};
 use flynn_types::access::WithAuthor;
 use flynn_types::controller::{App, check_app_name};
 use flynn_types::id::AppId;
+use flynn_types::source::QUEUE_HINT_PATH;
 use flynn_types::status::Status;
 use http::{HeaderValue, Method, StatusCode, header};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
@@ -24,6 +26,7 @@ use crate::config::Config;
 use crate::git::http_backend::{self, GitRequest, Push};
 use crate::git::push_lock::{Peers, PushLocks};
 use crate::git::repository_store::RepositoryStore;
+use crate::queue;
 
 /// Lets deployments in progress finish at shutdown.
 const SHUTDOWN_GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(300);
@@ -87,9 +90,21 @@ pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: Cancel
         max_push_bytes: config.max_push_bytes,
         version: config.version,
     };
-    let router = Router::new().route("/.well-known/status", get(status)).fallback(handle).with_state(Arc::new(shared));
+
+    let hint = Arc::new(Notify::new());
+    let building =
+        queue::serve(shared.receiver.clone(), shared.push_locks.clone(), Arc::clone(&hint), shutdown.clone());
+    let building = AbortOnDropHandle::new(tokio::spawn(building));
+
+    let router = Router::new()
+        .route("/.well-known/status", get(status))
+        .route(QUEUE_HINT_PATH, post(move || async move { hint.notify_one() }))
+        .fallback(handle)
+        .with_state(Arc::new(shared));
     let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
-    Ok(flynn_http::serve(listener, router, shutdown, options).await?)
+    flynn_http::serve(listener, router, shutdown, options).await?;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, building).await; // the controller notices a lost build
+    Ok(())
 }
 
 /// Links `program` as the `pre-receive` hook.

@@ -4,7 +4,7 @@
 //! calls [`receive`], which builds the code in a separate job and deploys the release.
 //!
 //! The modules follow a push: `git` receives it, `build` creates an image, and `deploy` releases it. `pipeline` calls
-//! the last two.
+//! the last two. `queue` feeds the same pipeline with the builds that the controller has queued.
 //!
 //! **Invariant:** a branch moves only after its code was deployed.
 //! **Invariant:** the code being built gets no cluster key.
@@ -25,6 +25,7 @@ mod http_server;
 mod one_off_job;
 mod pipeline;
 mod progress_output;
+mod queue;
 
 pub use access::Author;
 pub use build::choose_builder::DockerfileError;

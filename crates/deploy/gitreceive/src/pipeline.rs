@@ -9,15 +9,15 @@ use flynn_types::controller::{App, NewJob, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::source::{Source, SourceKind};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::app_settings::BuildSettings;
 use crate::build::job_callback_api::Report;
 use crate::build::run_job::BuildContext;
 use crate::build::source_scan::{ScanError, SourceScan};
 use crate::build::stack_images::Stack;
-use crate::build::{choose_builder, dockerfile, log_store, slug, source_tar};
+use crate::build::{choose_builder, dockerfile, log_store, reporter, slug, source_tar};
 use crate::config::Config;
 use crate::deploy::app_json::AppJson;
 use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
@@ -37,6 +37,22 @@ pub async fn receive(
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
+    let work = Box::pin(run(config, request, out, cancelled));
+    match config.controller.create_build(&request.app, &Source { kind: SourceKind::Push, ..Source::default() }).await {
+        Ok(build) => reporter::report_while(&config.controller, &build.id, out, cancelled, work).await,
+        // A controller of an earlier version records no builds.
+        Err(_) => work.await,
+    }
+}
+
+/// Like [`receive`], for a build that the controller knows already.
+pub(crate) async fn run(
+    config: &Config,
+    request: &DeployRequest,
+    out: &Output,
+    cancelled: &CancellationToken,
+) -> Result<(), ReceiveError> {
+    out.note_commit(&request.revision, &request.message);
     let app = config.controller.app(&request.app).await.map_err(controller_error("find the app"))?;
     let app = app.ok_or_else(|| ReceiveError::UnknownApp(request.app.clone()))?;
     let received = build_and_deploy(config, &app, request, out, cancelled).await;
@@ -61,7 +77,7 @@ async fn build_and_deploy(
     let start = Instant::now();
     out.print_line(&format!("-----> Building {}...", app.name));
     let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
-    let mut scan = SourceScan::of(&request.source, &BuildSettings::of(app), is_from_git).await?;
+    let mut scan = SourceScan::of(&request.source, &request.build_settings(app), is_from_git).await?;
     let app_json = AppJson::parse(scan.app_json.take(), out);
     let is_first = is_first_push(controller, app, previous.as_ref()).await?;
     let setup = app_json.as_ref().filter(|_| is_first);
@@ -94,6 +110,7 @@ async fn build_and_deploy(
         next_release::set_health_host(&mut next, &route.domain);
     }
     let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
+    out.note_release(&next.id);
     let mut initial = Processes::from_iter(next.processes.contains_key(WEB).then(|| (WEB.to_owned(), 1)));
     initial.extend(setup.map(|setup| setup.counts(&next, out)).unwrap_or_default());
 
@@ -162,7 +179,7 @@ async fn build(
     stack: &Stack,
     cancelled: &CancellationToken,
 ) -> Result<(Report, Vec<String>), ReceiveError> {
-    let settings = BuildSettings::of(context.app);
+    let settings = context.request.build_settings(context.app);
     let mut request = context.request.clone();
     for warning in &scan.warnings {
         context.out.print_line(warning);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
+use flynn_types::source::BuildProgress;
 use parking_lot::Mutex;
 
 /// Moves a terminal's cursor to the margin and clears the line: git has written `remote: ` there.
@@ -12,6 +13,8 @@ const CLEAR_LINE: &[u8] = b"\x1b[1G\x1b[K";
 /// The log retains this many bytes from the start of the output, and as many from the end, which shows why a build
 /// failed.
 const MAX_RETAINED: usize = 2 << 20;
+/// The controller gets the last bytes of output that comes faster than it takes reports.
+const MAX_UNREPORTED: usize = 128 << 10;
 
 /// The output of a push. Cheap to clone.
 #[derive(Clone)]
@@ -22,6 +25,9 @@ struct Sink {
     /// Before each line.
     prefix: &'static [u8],
     transcript: Transcript,
+    unreported: VecDeque<u8>,
+    /// Has the commit and the release, once they are known.
+    facts: BuildProgress,
     at_start: bool,
 }
 
@@ -46,7 +52,14 @@ impl Output {
     }
 
     fn new(to: impl Write + Send + 'static, prefix: &'static [u8]) -> Self {
-        Self(Arc::new(Mutex::new(Sink { to: Box::new(to), prefix, transcript: Transcript::default(), at_start: true })))
+        Self(Arc::new(Mutex::new(Sink {
+            to: Box::new(to),
+            prefix,
+            transcript: Transcript::default(),
+            unreported: VecDeque::new(),
+            facts: BuildProgress::default(),
+            at_start: true,
+        })))
     }
 
     /// Prints `text` on its own line.
@@ -59,6 +72,28 @@ impl Output {
     /// Returns the recorded output.
     pub(crate) fn transcript(&self) -> Vec<u8> {
         self.0.lock().transcript.all()
+    }
+
+    pub(crate) fn note_commit(&self, revision: &str, message: &str) {
+        let facts = &mut self.0.lock().facts;
+        (facts.revision, facts.message) = (revision.to_owned(), format!("{message:.200}"));
+    }
+
+    pub(crate) fn note_release(&self, id: &str) {
+        id.clone_into(&mut self.0.lock().facts.release);
+    }
+
+    /// Returns the output since the last call, except for a character that is still incomplete.
+    pub(crate) fn take_progress(&self) -> BuildProgress {
+        let mut sink = self.0.lock();
+        let mut bytes = Vec::from(std::mem::take(&mut sink.unreported));
+        let gap = if bytes.len() == MAX_UNREPORTED { "\n… some output is left out here …\n" } else { "" };
+        let incomplete = bytes.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        sink.unreported = bytes.split_off(bytes.len() - incomplete).into();
+
+        // PostgreSQL stores no NUL in a text.
+        let output = format!("{gap}{}", String::from_utf8_lossy(&bytes).replace('\0', ""));
+        BuildProgress { output, ..sink.facts.clone() }
     }
 
     /// Prints a job's raw output.
@@ -91,6 +126,9 @@ impl Transcript {
 impl Sink {
     fn write(&mut self, bytes: &[u8]) {
         self.transcript.add(bytes);
+        self.unreported.extend(bytes);
+        self.unreported.drain(..self.unreported.len().saturating_sub(MAX_UNREPORTED));
+
         let mut out = Vec::with_capacity(bytes.len() + 64);
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.at_start {

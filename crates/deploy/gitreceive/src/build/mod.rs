@@ -6,6 +6,7 @@ pub(crate) mod dockerfile;
 pub(crate) mod dockerfile_cache;
 pub(crate) mod job_callback_api;
 pub(crate) mod log_store;
+pub(crate) mod reporter;
 pub(crate) mod run_job;
 pub(crate) mod slug;
 pub(crate) mod source_scan;

@@ -85,7 +85,7 @@ pub(crate) fn next(
     }
     let mut meta = previous.map(|release| release.meta.clone()).unwrap_or_default();
     // These describe the previous code.
-    for key in [release_meta::DOCKER, release_meta::COMMIT, CLONE_URL, BRANCH, REVISION, JOB] {
+    for key in [release_meta::DOCKER, release_meta::COMMIT, release_meta::SOURCE, CLONE_URL, BRANCH, REVISION, JOB] {
         meta.remove(key);
     }
     meta.extend(changes.meta.clone());

@@ -30,6 +30,8 @@ const REMOTE_PREFIXES: [&str; 5] = ["https://", "http://", "ssh://", "git://", "
 pub(crate) struct RemoteAccess<'a> {
     pub(crate) key: &'a str,
     pub(crate) hosts: &'a str,
+    /// Without `hosts`, SSH accepts any server instead of none.
+    pub(crate) accepts_unknown_hosts: bool,
     pub(crate) build_env: &'a BuildEnv,
     /// The controller, and the app whose network rules hold.
     pub(crate) rules: Option<(&'a flynn_controller_client::Client, &'a str)>,
@@ -74,6 +76,11 @@ impl<'a> GitLocation<'a> {
     /// The repository whose `.git` is in `dir`.
     pub(crate) fn in_dir(dir: &'a Path) -> Self {
         Self { dir: Some(dir), objects: dir.join(".git/objects").display().to_string() }
+    }
+
+    /// Returns the first line of a commit's message.
+    pub(crate) async fn subject(&self, commit: &str) -> String {
+        self.git(&["log", "-1", "--format=%s", commit]).await.unwrap_or_default()
     }
 
     async fn git(&self, arguments: &[&str]) -> Result<String, GitError> {
@@ -149,6 +156,21 @@ pub(crate) async fn fetch(origin: &Origin, to: &Path, access: RemoteAccess<'_>) 
     found.map_err(|_| SourceError::NoRevision { revision: origin.revision.clone(), branch: origin.branch.clone() })
 }
 
+/// Fetches the newest commit of a branch or tag into an empty directory, and returns its hash.
+pub(crate) async fn fetch_head(
+    url: &str,
+    reference: &str,
+    dir: &Path,
+    access: RemoteAccess<'_>,
+) -> Result<String, SourceError> {
+    let reference = if reference.is_empty() { "HEAD" } else { reference };
+    let scratch = ScratchGit::new(dir, "", access).await?;
+    scratch.git(&["init", "--quiet", "--template="]).await?;
+    repository_store::prepare(&dir.join(".git"))?;
+    scratch.git(&["fetch", "--quiet", "--depth=1", "--end-of-options", url, reference]).await?;
+    scratch.git(&["rev-parse", "--verify", "FETCH_HEAD^{commit}"]).await
+}
+
 /// Exports the repository of a Dockerfile's `ADD`, with its submodules, as a tar in an empty directory.
 pub(crate) async fn fetch_added(
     repository: &Repository,
@@ -159,12 +181,7 @@ pub(crate) async fn fetch_added(
     if !REMOTE_PREFIXES.iter().any(|scheme| repository.url.starts_with(scheme)) {
         return Err(SourceError::NotRemote(repository.url.clone()));
     }
-    let reference = if repository.reference.is_empty() { "HEAD" } else { &repository.reference };
-    let scratch = ScratchGit::new(dir, "", access).await?;
-    scratch.git(&["init", "--quiet", "--template="]).await?;
-    repository_store::prepare(&dir.join(".git"))?;
-    scratch.git(&["fetch", "--quiet", "--depth=1", "--end-of-options", &repository.url, reference]).await?;
-    let commit = scratch.git(&["rev-parse", "--verify", "FETCH_HEAD^{commit}"]).await?;
+    let commit = fetch_head(&repository.url, &repository.reference, dir, access).await?;
     if !repository.commit.is_empty() && repository.commit != commit {
         return Err(SourceError::CommitMismatch {
             url: repository.url.clone(),
@@ -239,6 +256,9 @@ fn ssh_command(access: RemoteAccess<'_>, dir: &TempDir) -> io::Result<String> {
     }
     if !access.hosts.is_empty() {
         command += &format!(" -o UserKnownHostsFile={}", write("hosts", access.hosts)?.display());
+    } else if access.accepts_unknown_hosts {
+        command +=
+            &format!(" -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile={}", write("hosts", "")?.display());
     }
     Ok(command)
 }
@@ -324,10 +344,13 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let origin = Origin { url: format!("{url}/app"), branch: "main".into(), revision: "main".into() };
         let clone = tempfile::tempdir().unwrap();
         let build_env = BuildEnv::default();
-        let refused =
-            fetch(&origin, clone.path(), RemoteAccess { key: "", hosts: &hosts, build_env: &build_env, rules: None })
-                .await
-                .unwrap_err();
+        let refused = fetch(
+            &origin,
+            clone.path(),
+            RemoteAccess { key: "", hosts: &hosts, build_env: &build_env, accepts_unknown_hosts: false, rules: None },
+        )
+        .await
+        .unwrap_err();
         assert!(refused.to_string().contains("Permission denied"), "{refused}");
 
         // Stands in for a controller, because the real one lets no app reach loopback.
@@ -337,6 +360,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let permission = axum::Router::new().route("/apps/shop/fetch-permission/{address}", axum::routing::get(()));
         tokio::spawn(axum::serve(listener, permission).into_future());
         let access = RemoteAccess {
+            accepts_unknown_hosts: false,
             key: key.trim_end(),
             hosts: &hosts,
             build_env: &build_env,

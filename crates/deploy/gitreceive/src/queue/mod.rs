@@ -1,0 +1,76 @@
+//! Runs the builds that the controller has queued. They have no client, so only a request to the controller cancels one.
+
+mod fetch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use flynn_types::id::AppId;
+use flynn_types::source::BuildAssignment;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::access::Author;
+use crate::build::reporter::report_while;
+use crate::config::Config;
+use crate::error::ReceiveError;
+use crate::git::export_commit::SourceError;
+use crate::git::push_lock::PushLocks;
+use crate::pipeline;
+use crate::progress_output::Output;
+
+/// For each receiver.
+const MAX_BUILDS: usize = 4;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// Anybody can send hints, so they must not turn into a flood of requests to the controller.
+const MIN_CLAIM_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Claims builds after each hint. At shutdown, waits for those that run.
+pub(crate) async fn serve(config: Config, locks: PushLocks, hint: Arc<Notify>, shutdown: CancellationToken) {
+    let mut builds = JoinSet::new();
+    while shutdown.run_until_cancelled(hint.notified()).await.is_some() {
+        while builds.try_join_next().is_some() {}
+        while builds.len() < MAX_BUILDS {
+            let claimed = config.controller.claim_build().await.inspect_err(|err| warn!(%err, "cannot claim a build"));
+            let Ok(Some(assignment)) = claimed else { break };
+            builds.spawn(run(config.clone(), locks.clone(), assignment));
+        }
+        tokio::time::sleep(MIN_CLAIM_INTERVAL).await;
+    }
+    while builds.join_next().await.is_some() {}
+}
+
+async fn run(config: Config, locks: PushLocks, assignment: BuildAssignment) {
+    let config = Author { name: assignment.build.author.clone(), address: String::new() }.sign(config);
+    let (out, cancelled) = (Output::plain(std::io::sink()), CancellationToken::new());
+
+    let work = Box::pin(async {
+        let lock = loop {
+            match locks.acquire(&AppId::new(&assignment.build.app)).await {
+                Some(lock) => break lock,
+                None if cancelled.is_cancelled() => return Err(ReceiveError::Cancelled),
+                None => {}
+            }
+        };
+        let result = fetch_and_deploy(&config, &assignment, &out, &cancelled).await;
+        lock.release().await;
+        result
+    });
+    let _ = report_while(&config.controller, &assignment.build.id, &out, &cancelled, work).await; // the report has the error
+}
+
+async fn fetch_and_deploy(
+    config: &Config,
+    assignment: &BuildAssignment,
+    out: &Output,
+    cancelled: &CancellationToken,
+) -> Result<(), ReceiveError> {
+    let dir = tempfile::tempdir().map_err(SourceError::from)?;
+    out.print_line(&format!("-----> Fetching {}...", assignment.build.source.location));
+
+    let fetching = tokio::time::timeout(FETCH_TIMEOUT, fetch::request(config, assignment, dir.path()));
+    let fetched = cancelled.run_until_cancelled(fetching).await.ok_or(ReceiveError::Cancelled)?;
+    pipeline::run(config, &fetched.map_err(|_| ReceiveError::SlowFetch)??, out, cancelled).await
+}
