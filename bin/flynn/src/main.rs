@@ -25,6 +25,7 @@ mod suggest;
 mod table;
 mod target;
 mod text_file;
+mod times;
 mod usage;
 mod usage_hint;
 

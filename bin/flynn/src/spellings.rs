@@ -45,7 +45,6 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("buildpacks", "flynn env set BUILDPACK_URL=URL"),
     ("certs", "flynn route update DOMAIN --auto-tls"),
     ("console", "flynn run sh"),
-    ("deploy", "git push flynn main"),
     ("destroy", "flynn delete"),
     ("drains", "flynn cluster log-sink"),
     ("pg:backups", "flynn pg dump -f FILE"),

@@ -9,6 +9,7 @@ mod blobstore;
 mod chart;
 mod client;
 mod controller;
+mod dashboard;
 mod discovery;
 mod dns;
 mod docker;
@@ -57,7 +58,7 @@ struct Cli {
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
     /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, recovery, cold-start,
-    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, router, or parts of the router:
+    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, dashboard, router, or its parts:
     /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
     /// dockerfiles
     only: Vec<String>,
@@ -86,6 +87,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("logs", logs::measure),
     ("client", client::measure),
     ("people", people::measure),
+    ("dashboard", dashboard::measure),
     ("router-memory", router::idle_websockets),
     ("router-http", router::http),
     ("router-tls", router::tls),

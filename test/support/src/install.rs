@@ -14,6 +14,11 @@ pub fn tuf() -> PathBuf {
     pip("tuf-6.0.0", "tuf==6.0.0 securesystemslib[crypto]==1.3.0")
 }
 
+/// The directory of a mail server and of the reference library of Standard Webhooks, for Python.
+pub fn notification_receivers() -> PathBuf {
+    pip("notification-receivers-1", "aiosmtpd==1.4.6 standardwebhooks==1.0.0")
+}
+
 fn pip(name: &str, requirements: &str) -> PathBuf {
     ensure_installed(name, |dir| {
         let mut pip = Command::new("python3");

@@ -1,6 +1,7 @@
 //! `flynn log`
 
 mod deduplicate;
+mod search;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -20,11 +21,15 @@ use crate::usage::Arguments;
 use deduplicate::Deduplicator;
 
 pub(super) const HELP: &str = "usage: flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i]
+         [--since <time>] [--until <time>] [--grep <text>] [--regex]
 
 Show the logs of an app
 
 A terminal shows times and jobs in short; `flynn ps` has the whole ids. The platform's own lines,
 about deployments, jobs and the router, are left out with -j, -r and -t.
+
+With --since, --until or --grep, this searches what jobs have printed in the last 30 days, and
+shows the newest line first.
 
 Options:
   -f, --follow               stream new lines, and reconnect if necessary
@@ -34,6 +39,10 @@ Options:
   -s, --split-stderr         errors of jobs on standard error
   -t, --process-type=<type>  of this process type only; \"\" for one-off jobs
   -i, --init                 include the logs of the containers' init processes
+  --since=<time>             such as 2h, 7d or 2026-06-30
+  --until=<time>             the end of the search
+  --grep=<text>              lines with this text; case matters only if it has a capital letter
+  --regex                    read the text as a regular expression
 ";
 
 /// The cluster retains at most this many lines per app.
@@ -101,6 +110,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         raw: arguments.has("--raw-output"),
         split: arguments.has("--split-stderr"),
     };
+    if ["--since", "--until", "--grep"].iter().any(|option| arguments.has(option)) {
+        return search::run(&reader, arguments, lines.transpose()?).await;
+    }
     reader.run(lines.transpose()?).await
 }
 

@@ -9,6 +9,7 @@ mod create;
 mod cron;
 mod databases;
 mod delete;
+mod deploy;
 mod deployment;
 mod docker;
 mod env;
@@ -26,6 +27,8 @@ mod log;
 mod login;
 mod maintenance;
 mod meta;
+mod metrics;
+mod notification;
 mod open;
 mod people;
 mod port_forward;
@@ -34,6 +37,7 @@ mod ps;
 mod release;
 mod remote;
 mod rename;
+mod repository;
 mod resource;
 mod restart;
 mod route;
@@ -95,6 +99,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("open", open),
     command!("ps", ps),
     command!("top", top),
+    command!("metrics", metrics),
     command!("restart", restart),
     command!("kill", kill),
     command!("log", log),
@@ -119,6 +124,8 @@ pub(crate) const ALL: &[Command] = &[
     command!("resource", resource),
     command!("docker", docker),
     command!("remote", remote),
+    command!("deploy", deploy),
+    command!("repository", repository),
     command!("release", release),
     command!("deployment", deployment),
     command!("build", build),
@@ -130,6 +137,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("access", access),
     command!("token", token),
     command!("audit", audit),
+    command!("notification", notification),
     command!("completion", completion),
     command!("version", version),
     command!("help", help),

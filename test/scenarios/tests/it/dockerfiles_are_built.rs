@@ -60,6 +60,9 @@ flynn create -r '' pulled
 flynn -a pulled docker push http://$ADDRESS/base
 flynn -a pulled scale app=1
 flynn run ls /
+flynn create -r '' fetched-image
+echo tr0ub4dor | flynn -a fetched-image docker set-login http://$ADDRESS me
+flynn -a fetched-image deploy image http://$ADDRESS/base
 "#;
 
 const DOCKERFILE: &str = "FROM BASE AS build
@@ -101,6 +104,7 @@ pub(crate) fn a_dockerfile_is_built(platform: &Platform, user: &User<'_>) {
     assert_contains(pulled, &["fetching image", "Docker image deployed"]);
     platform.wait_for_response("shop", "another page built once by 0, blue hidden", CHANGE_TIMEOUT).unwrap();
     platform.wait_for_response("pulled", "second", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("fetched-image", "second", CHANGE_TIMEOUT).unwrap();
     // The app's jobs do not get the build's files or credentials.
     let inside = shop.run("flynn run sh -c 'ls; echo \"${DOCKER_AUTH_CONFIG-none}\"'");
     assert_eq!(inside, "index.html\nnone\n");

@@ -7,7 +7,7 @@ use flynn_scenarios::{Platform, User};
 
 use crate::documented_commands_work::prepare;
 
-const SCRIPTS: [&str; 3] = ["app-data", "deployments", "heroku-habits"];
+const SCRIPTS: [&str; 4] = ["app-data", "deployments", "heroku-habits", "remote-deploys"];
 
 #[test]
 fn users_live_with_their_apps_after_the_first_push() {

@@ -146,6 +146,10 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     deploy(&servers, &repository, "after");
     volumes_and_databases_are_adopted(&diary);
     tokens_and_accounts_are_available(&repository);
+    repository.run(
+        "flynn create -r '' sample; flynn -a sample deploy example welcome
+         flynn -a controller log --grep listening | grep listening; flynn metrics | grep '=== web'",
+    );
 
     for host in platform.cluster.hosts() {
         host.kill().unwrap();

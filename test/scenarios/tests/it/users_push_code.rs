@@ -70,7 +70,7 @@ pub(crate) fn utf16(text: &str) -> Vec<u8> {
 /// A user's git repository.
 pub(crate) struct Repository<'a> {
     user: &'a User<'a>,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl<'a> Repository<'a> {

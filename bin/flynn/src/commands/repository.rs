@@ -1,0 +1,70 @@
+//! `flynn repository`
+
+use flynn_types::source::{Repository, RepositorySettings};
+
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::output;
+use crate::usage::Arguments;
+use crate::{text_file, times};
+
+pub(super) const HELP: &str = "usage: flynn repository [--json]
+       flynn repository connect [--json] [--branch <branch>] [--known-hosts <file>] <url>
+       flynn repository disconnect
+
+Deploy each push to a branch at GitHub, GitLab, Gitea or Forgejo
+
+`connect` prints a deploy key and a webhook to add to the repository. A private repository needs
+its SSH address. Connecting again keeps the key and the webhook, and shows the secret again.
+
+Options:
+  --branch=<branch>     the default is main
+  --known-hosts=<file>  the server's SSH keys, from ssh-keyscan; without them, any server is trusted
+  --json                as JSON
+";
+
+pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+    let (app, controller) = (context.app()?, context.controller().await?);
+    let repository = match arguments.command()[..] {
+        ["connect"] => {
+            let connected = controller.connect_repository(app, &settings(arguments)?).await?;
+            output::message("Add the deploy key and the webhook to the repository. `flynn deploy git` deploys it now.");
+            Some(connected)
+        }
+        ["disconnect"] => {
+            controller.disconnect_repository(app).await?;
+            None
+        }
+        _ => controller.repository(app).await?,
+    };
+
+    match repository {
+        _ if arguments.has("--json") => output::print_json(&repository),
+        Some(repository) => print(repository),
+        None => output::print_line(&format!("{app} is connected to no repository.")),
+    }
+}
+
+fn settings(arguments: &Arguments) -> Result<RepositorySettings, Failure> {
+    let [url, branch] = ["<url>", "--branch"].map(|name| arguments.value(name).unwrap_or_default().to_owned());
+    let known_hosts = match arguments.value("--known-hosts") {
+        Some(path) => text_file::read(path).map_err(|err| Failure::new(format!("cannot read {path}: {err}")))?,
+        None => String::new(),
+    };
+    Ok(RepositorySettings { url, branch, known_hosts })
+}
+
+fn print(repository: Repository) -> Result<(), Failure> {
+    let delivery = format!("{} {}", times::utc(repository.last_delivery_at), repository.last_delivery);
+    for (label, value) in [
+        ("Repository:", repository.url),
+        ("Branch:", repository.branch),
+        ("Deploy key:", repository.deploy_key),
+        ("Webhook:", repository.webhook_url),
+        ("Secret:", repository.webhook_secret),
+        ("Last delivery:", delivery),
+    ] {
+        output::print_line(format!("{label:15}{value}").trim_end())?;
+    }
+    Ok(())
+}

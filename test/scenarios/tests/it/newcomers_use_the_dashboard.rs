@@ -1,0 +1,18 @@
+//! Drives a real browser through a newcomer's first hour. `dashboard/e2e` has the steps.
+
+use flynn_harness::ClusterOptions;
+use flynn_scenarios::{Platform, User};
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/first-hour");
+
+#[test]
+fn a_newcomer_deploys_breaks_and_mends_an_app_in_the_browser() {
+    let platform = Platform::hosts(ClusterOptions::default()).unwrap();
+    let printed = platform.bootstrap().unwrap();
+    let link = printed.lines().find(|line| line.contains("/invitation#")).expect(&printed);
+
+    let mut browser = User::at(&platform).unwrap().browser_script(SCRIPT, link).unwrap();
+    let output = browser.output().unwrap();
+
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));
+}
