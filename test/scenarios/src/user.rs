@@ -82,16 +82,8 @@ impl<'a> User<'a> {
         Ok(command)
     }
 
-    /// Turns IPv6 off in the host's network namespace. Chromium would take the link-local address of each job's interface for a
-    /// change of its network, and abort its requests.
-    pub fn prepare_for_browser(&self) -> anyhow::Result<()> {
-        let line = "[ ! -d /proc/sys/net/ipv6 ] || echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6";
-        self.host.output(["sh", "-c", line]).map(drop)
-    }
-
     /// A script of `dashboard/e2e`, which starts at an administrator's link and has timeouts of its own.
     pub fn browser_script(&self, script: &str, link: &str) -> anyhow::Result<Command> {
-        self.prepare_for_browser()?;
         let mut command = self.host.command_in(script)?;
         command.arg(link.trim()).env("HOME", &self.home).env("ADDRESS", self.host.ip().to_string());
         Ok(command)

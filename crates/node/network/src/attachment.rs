@@ -92,6 +92,9 @@ async fn build(netlink: &Netlink, spec: &AttachSpec<'_>) -> Result<Attachment, A
         }
         added => added.map_err(kernel)?,
     }
+    // A browser on this machine would take each new link-local address for a change of its network, and abort its requests.
+    crate::proc_sys::disable_ipv6(&name);
+
     let configured = async {
         let loopback = inside.netlink.set_link("loopback", change(1).up().build());
         let eth0 = async {

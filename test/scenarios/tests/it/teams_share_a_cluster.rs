@@ -15,7 +15,6 @@ fn a_team_works_without_the_clusters_key() {
     let user = User::at(&platform).unwrap();
     let dir = platform.cluster.dir().join("work");
     prepare(&platform, &user, &dir);
-    user.prepare_for_browser().unwrap();
 
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cases/team");
     let text = std::fs::read_to_string(&script).unwrap();
