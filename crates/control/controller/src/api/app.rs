@@ -105,6 +105,7 @@ async fn create(
     }
     check_timeout(app.deploy_timeout)?;
     fill_defaults(&mut app);
+    audit::describe("Create the app".to_owned());
 
     let mut change = api.change().await?;
     let team = team_for_new_app(change.sql(), &caller, options.team).await?;

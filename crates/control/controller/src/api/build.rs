@@ -8,6 +8,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use flynn_http::Item;
 use flynn_types::access::Action;
+use flynn_types::error::ApiError;
 use flynn_types::source::{Build, BuildAssignment, BuildOutput, BuildProgress, Source, SourceKind};
 use uuid::Uuid;
 
@@ -85,7 +86,14 @@ async fn read(
 
 async fn cancel(State(api): State<ApiState>, Authorized(app): Authorized, Path((_, id)): BuildPath) -> Result<()> {
     let (mut change, id) = (api.change().await?, store::parse_uuid(&id)?);
-    store::build::get(change.sql(), app.uuid()?, id).await?;
+    let build = store::build::get(change.sql(), app.uuid()?, id).await?;
+    if !build.release.is_empty() && !build.state.has_ended() {
+        return Err(ApiError::conflict(
+            "the build is over and its release is starting: `flynn deployment cancel` returns to the previous release",
+        )
+        .into());
+    }
+
     store::build::cancel(change.sql(), id).await?;
     change.commit().await
 }

@@ -121,6 +121,11 @@ async fn lock_app_with_release(
     Ok((app, release))
 }
 
+fn describe(update: &FormationUpdate) {
+    let counts = update.processes.iter().flatten().map(|(kind, count)| format!(" {kind}={count}"));
+    audit::describe(format!("Scale{}", counts.collect::<String>()));
+}
+
 async fn set(
     State(api): State<ApiState>,
     caller: Caller,
@@ -141,6 +146,7 @@ async fn set(
     }
     let update =
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
+    describe(&update);
     scale::check(&api.config, &update, &release, "processes")?;
     guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
     scale::check_quota(&mut change, &caller, &app, &release, &update).await?;
@@ -187,8 +193,7 @@ async fn put_request(
         if update.processes.is_none() && update.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));
         }
-        let counts = update.processes.iter().flatten().map(|(kind, count)| format!(" {kind}={count}"));
-        audit::describe(format!("Scale{}", counts.collect::<String>()));
+        describe(&update);
         scale::check(&api.config, &update, &release, "new_processes")?;
         guard.check_scale(&api, change.sql(), &app, &release, &update.as_formation()).await?;
         scale::check_quota(&mut change, &caller, &app, &release, &update).await?;

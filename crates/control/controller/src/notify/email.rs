@@ -47,7 +47,11 @@ pub(crate) fn transport(settings: &NotificationSettings) -> Result<Transport, St
 }
 
 fn tls_parameters(host: &str, authorities: &str) -> Result<TlsParameters, lettre::transport::smtp::Error> {
-    TlsParameters::builder(host.to_owned()).add_root_certificate(Certificate::from_pem(authorities.as_bytes())?).build()
+    let builder = TlsParameters::builder(host.to_owned());
+    if authorities.trim().is_empty() {
+        return builder.build();
+    }
+    builder.add_root_certificate(Certificate::from_pem(authorities.as_bytes())?).build()
 }
 
 pub(super) async fn send(settings: &NotificationSettings, to: &str, id: &str, message: &Message) -> Result<(), String> {
@@ -63,4 +67,22 @@ pub(super) async fn send(settings: &NotificationSettings, to: &str, id: &str, me
 
     let sent = transport.send(mail.map_err(|err| err.to_string())?).await;
     sent.map(drop).map_err(|err| format!("the mail server did not take the message: {err}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_public_mail_server_needs_no_certificate_from_the_operator() {
+        for url in ["smtps://mail.example.com", "smtp://mail.example.com:587", "smtp://mail.example.com?tls=off"] {
+            let settings = NotificationSettings {
+                smtp_url: url.to_owned(),
+                mail_from: "flynn@example.com".to_owned(),
+                ..NotificationSettings::default()
+            };
+
+            assert_eq!(transport(&settings).err(), None, "{url}");
+        }
+    }
 }

@@ -200,7 +200,7 @@ impl JobPlan {
         let (job, connection) = self.start_anywhere(api, AttachMode::Plain).await?;
 
         let client = hosts::find(api, &job.host_id).await?.client;
-        let guard = StopGuard { client, id: job.id, tasks: api.tasks.clone(), disarmed: false };
+        let guard = StopGuard { client, id: job.id, tasks: api.tasks.clone(), is_shell: true, disarmed: false };
         Ok((connection.ok_or_else(|| ApiError::internal("the host has not attached"))?, guard))
     }
 
@@ -284,8 +284,13 @@ impl JobPlan {
             let volume = host.client.create_volume(VOLUME_PROVIDER, Some(&info)).await.map_err(host_error)?.id;
             job.config.volumes.push(VolumeBinding { target, volume, writeable: true, delete_on_stop: true });
         }
-        let mut guard =
-            StopGuard { client: host.client.clone(), id: id.clone(), tasks: api.tasks.clone(), disarmed: false };
+        let mut guard = StopGuard {
+            client: host.client.clone(),
+            id: id.clone(),
+            tasks: api.tasks.clone(),
+            is_shell: false,
+            disarmed: false,
+        };
         host.client.add_job(&job).await.map_err(host_error)?;
         if let Some((_, receiver)) = &mut connection {
             wait_until_running(receiver).await?;
@@ -334,6 +339,8 @@ pub(super) struct StopGuard {
     client: Client,
     id: String,
     tasks: TaskTracker,
+    /// An interactive shell ignores SIGTERM, but ends when its terminal hangs up.
+    is_shell: bool,
     disarmed: bool,
 }
 
@@ -344,7 +351,12 @@ impl Drop for StopGuard {
         }
         let client = self.client.clone();
         let id = std::mem::take(&mut self.id);
+        let is_shell = self.is_shell;
         self.tasks.spawn(async move {
+            const SIGHUP: i32 = 1;
+            if is_shell {
+                let _ = client.signal_job(&id, SIGHUP).await; // the stop reports what is wrong
+            }
             match client.stop_job(&id).await {
                 Ok(()) => debug!(id, "stopped an abandoned one-off job"),
                 Err(err) if err.is_not_found() => {}

@@ -65,10 +65,13 @@ async fn update(
         move_app(sql, &caller, &old, &team).await?;
     }
     store::access::update(sql, old.id, &team, is_protected).await?;
-    audit::describe(format!(
-        "Make the app {} app of the team {team}",
-        if is_protected { "a protected" } else { "an unprotected" }
-    ));
+    audit::describe(match (team != old.team, is_protected != old.is_protected, is_protected) {
+        (true, true, true) => format!("Move the app to the team {team} and protect it"),
+        (true, true, false) => format!("Move the app to the team {team} and end its protection"),
+        (true, false, _) => format!("Move the app to the team {team}"),
+        (false, _, true) => "Protect the app".to_owned(),
+        (false, _, false) => "End the app's protection".to_owned(),
+    });
     change.commit().await
 }
 

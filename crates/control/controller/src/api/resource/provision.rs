@@ -65,6 +65,8 @@ pub(super) async fn provision(
 ) -> Result<Json<Resource>> {
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
+    crate::audit::describe(format!("Add a resource of {}", provider.name));
+
     // Validates first, to avoid provisioning a resource that would have to be removed again.
     let mut owners = Vec::new();
     for app in apps(&mut change, &request.apps).await? {

@@ -108,6 +108,18 @@ async fn builds_of_an_app_take_turns_and_their_logs_stay_within_the_team() {
 }
 
 #[tokio::test]
+async fn a_developer_who_cancels_too_late_is_told_so() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    developer.post("/apps/shop/builds", json!({ "location": "https://example.com/shop" })).await.json::<Build>();
+    let id = claim(&company).await.unwrap().build.id;
+    let progress = json!({ "number": 1, "state": "running", "release": id });
+    company.controller.post(&format!("/builds/{id}/progress"), &progress).await.json::<bool>();
+
+    developer.delete(&format!("/apps/shop/builds/{id}")).await.says(409, "flynn deployment cancel");
+}
+
+#[tokio::test]
 async fn the_webhook_and_the_channels_come_back_with_a_restore() {
     let (backup, cluster) = (Company::new().await, Company::new().await);
     let repository = connect(&backup.member("admin", "web", "admin").await).await;
