@@ -1,8 +1,15 @@
 import react from "@vitejs/plugin-react";
 import { defineConfig } from "vite";
+import { compression } from "vite-plugin-compression2";
 
 export default defineConfig({
-  plugins: [react()],
+  // The controller serves NAME.gz in place of NAME.
+  plugins: [react(), compression({ algorithms: ["gzip"], include: /assets\/.*\.(js|css|svg)$/ })],
   // The controller serves only index.html and assets/.
   publicDir: false,
+  build: {
+    chunkSizeWarningLimit: 600,
+    // One file for the first load compresses better than dozens of shared chunks.
+    rolldownOptions: { output: { codeSplitting: { groups: [{ name: "main", tags: ["$initial"] }] } } },
+  },
 });

@@ -2,12 +2,10 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { chromium } from "playwright-core";
 
+import { launch, newVisit } from "./chromium.ts";
 import { accept, authorize, enableTotp, login, sso } from "./steps.ts";
-import { Visit } from "./visit.ts";
-
-const ACTION_TIMEOUT_MS = 60_000;
+import type { Visit } from "./visit.ts";
 
 const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER] browser STEP
 
@@ -37,20 +35,12 @@ if (!step || values.length < step.required || !PROFILE || !ADDRESS || !DOMAIN) {
 mkdirSync(PROFILE, { recursive: true });
 const cookies = join(PROFILE, "cookies.json");
 
-const browser = await chromium.launch({
-  executablePath: "/usr/bin/chromium",
-  args: [`--host-resolver-rules=MAP *.${DOMAIN} ${ADDRESS}`, "--no-proxy-server", "--disable-gpu"],
-});
-const context = await browser.newContext({
-  ignoreHTTPSErrors: true,
-  storageState: existsSync(cookies) ? cookies : undefined,
-});
-context.setDefaultTimeout(ACTION_TIMEOUT_MS);
-const visit = new Visit(await context.newPage());
+const browser = await launch(DOMAIN, ADDRESS);
+const visit = await newVisit(browser, { storageState: existsSync(cookies) ? cookies : undefined });
 
 try {
   const output = await step.run(visit, ...values);
-  await context.storageState({ path: cookies });
+  await visit.page.context().storageState({ path: cookies });
   if (output) console.log(output);
 } catch (error) {
   process.exitCode = 1;

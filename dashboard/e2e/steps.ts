@@ -13,8 +13,11 @@ async function openLoggedOut(visit: Visit, url: string): Promise<void> {
 }
 
 async function loginCommand(visit: Visit): Promise<string> {
+  await visit.check("apps", visit.heading("Apps"));
+  await visit.link("Command line").click();
+
   const command = visit.copyBlock("Login command");
-  await visit.check("home", command);
+  await visit.check("client", command);
   return command.innerText();
 }
 

@@ -33,7 +33,7 @@ build_dashboard() (
     echo "$packages" >node_modules/.installed
   fi
 
-  sources=$(hash_files index.html src tsconfig.json vite.config.ts)
+  sources=$(hash_files index.html src package*.json tsconfig.json vite.config.ts ../docs/openapi.json ! -name schema.d.ts)
   if [ ! -f dist/index.html ] || [ "$sources" != "$(cat node_modules/.built 2>/dev/null)" ]; then
     dashboard_npm run --silent build >&2 || return
     echo "$sources" >node_modules/.built

@@ -1,25 +1,11 @@
-import { MutationCache, QueryClient, queryOptions } from "@tanstack/react-query";
+import { queryOptions } from "@tanstack/react-query";
 import { createContext, use } from "react";
 
-import { api, ApiError } from "./client";
+import { auth } from "./auth";
+import { queryClient, SESSION_KEY } from "./cache";
 import type { Session, User } from "./types";
 
-export const sessionQuery = queryOptions({ queryKey: ["session"], queryFn: api.session });
-
-export const queryClient = new QueryClient({
-  defaultOptions: {
-    // A local cluster is reachable even when the browser reports that it is offline.
-    queries: { networkMode: "always", retry: false },
-    // Mutations hold passwords, so they are dropped with their form.
-    mutations: { networkMode: "always", gcTime: 0 },
-  },
-  mutationCache: new MutationCache({
-    onError(error) {
-      // The status means a wrong password or an expired session. Only the server knows which.
-      if (error instanceof ApiError && error.status === 401) void queryClient.invalidateQueries(sessionQuery);
-    },
-  }),
-});
+export const sessionQuery = queryOptions({ queryKey: SESSION_KEY, queryFn: auth.session });
 
 export function refreshSession(): Promise<void> {
   return queryClient.invalidateQueries(sessionQuery, { throwOnError: true });

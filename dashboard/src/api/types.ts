@@ -1,30 +1,37 @@
-// The fields that the pages use. crates/base/types/src/access.rs defines users, grants and invitations.
+// Short names for the types that `npm run generate` makes from docs/openapi.json.
 
-export type Role = "viewer" | "developer" | "admin";
+import type { components } from "./schema";
 
-/** A role in either a team or a single app. The other name is empty. */
-export interface Grant {
-  role: Role;
-  team: string;
-  app: string;
-}
+export type Schemas = components["schemas"];
 
-export interface User {
-  email: string;
-  name: string;
-  is_admin: boolean;
-  has_password: boolean;
-  has_second_factor: boolean;
-  has_single_sign_on: boolean;
-  grants: Grant[];
-}
-
-export interface Invitation extends Grant {
-  email: string;
-  is_admin: boolean;
-  is_reset: boolean;
-  invited_by: string;
-}
+export type Action = Schemas["Action"];
+export type AppHealth = Schemas["AppHealth"];
+export type AppMetrics = Schemas["AppMetrics"];
+export type AppSummary = Schemas["AppSummary"];
+export type AuditKind = Schemas["AuditKind"];
+export type Build = Schemas["Build"];
+export type BuildState = Schemas["BuildState"];
+export type ChannelKind = Schemas["ChannelKind"];
+export type ClusterReport = Schemas["ClusterReport"];
+export type DomainStatus = Schemas["DomainStatus"];
+export type Grant = Schemas["Grant"];
+export type HistoryEntry = Schemas["HistoryEntry"];
+export type HostMetrics = Schemas["HostMetrics"];
+export type Invitation = Schemas["Invitation"];
+export type Job = Schemas["Job"];
+export type JobCounts = Schemas["JobCounts"];
+export type Release = Schemas["Release"];
+export type Repository = Schemas["Repository"];
+export type ResourceAttachment = Schemas["ResourceAttachment"];
+export type Role = Schemas["Role"];
+export type Source = Schemas["Source"];
+export type Team = Schemas["Team"];
+export type TimelineEntry = Schemas["TimelineEntry"];
+export type Topic = Schemas["Topic"];
+export type User = Schemas["User"];
+export type Variable = Schemas["Variable"];
+export type Volume = Schemas["Volume"];
+export type VolumeMount = Schemas["VolumeMount"];
 
 export interface Client {
   os: "linux" | "darwin" | "windows";

@@ -1,34 +1,55 @@
-import { type ReactNode, type SyntheticEvent, useEffect, useRef } from "react";
+import { type ReactNode, type SyntheticEvent, useEffect, useRef, useState } from "react";
 import {
   Form as AriaForm,
   FieldError,
   Input,
   Label,
   Text,
+  TextArea,
   TextField,
   type TextFieldProps,
 } from "react-aria-components";
 
-import { ApiError } from "../api/client";
+import { ApiError } from "../api/error";
 import { Button, type Variant } from "./Button";
+import { Command } from "./Command";
 import { ErrorNotice } from "./Notice";
 
 const MIN_PASSWORD_LENGTH = 12;
 
+/** Returns a field's value by name, or "" if the form lacks the field. Several values are joined by commas. */
+export type FormValues = (name: string) => string;
+
+function readValues(form: HTMLFormElement): FormValues {
+  const data = new FormData(form);
+  return (name) =>
+    data
+      .getAll(name)
+      .filter((value) => typeof value === "string")
+      .join(",");
+}
+
 interface FormProps {
-  mutation: { isPending: boolean; error: Error | null };
+  mutation?: { isPending: boolean; error: Error | null };
   submitLabel: string;
   variant?: Variant;
-  /** Receives a function that returns a field's value by name, or "" if the form lacks the field. */
-  onSubmit: (value: (name: string) => string) => void;
+  /** Returns the `flynn` command that does the same as the form. */
+  command?: (value: FormValues) => string;
+  onSubmit: (value: FormValues) => void;
   onCancel?: () => void;
   children: ReactNode;
 }
 
 /** A form that shows the progress and the error of its request. */
-export function Form({ mutation, submitLabel, variant = "primary", onSubmit, onCancel, children }: FormProps) {
+export function Form({ mutation, submitLabel, variant = "primary", command, onSubmit, onCancel, children }: FormProps) {
   const form = useRef<HTMLFormElement>(null);
-  const { error, isPending } = mutation;
+  const { error = null, isPending = false } = mutation ?? {};
+  const [commandText, setCommandText] = useState("");
+
+  function updateCommand() {
+    if (command && form.current) setCommandText(command(readValues(form.current)));
+  }
+  useEffect(updateCommand);
 
   useEffect(() => {
     if (!(error instanceof ApiError) || !error.field) return;
@@ -38,18 +59,15 @@ export function Form({ mutation, submitLabel, variant = "primary", onSubmit, onC
 
   function submit(event: SyntheticEvent<HTMLFormElement>) {
     event.preventDefault();
-    if (isPending) return;
-
-    const data = new FormData(event.currentTarget);
-    onSubmit((name) => {
-      const value = data.get(name);
-      return typeof value === "string" ? value : "";
-    });
+    if (!isPending) onSubmit(readValues(event.currentTarget));
   }
 
   return (
     <AriaForm ref={form} className="stack" method="post" onSubmit={submit}>
-      {children}
+      <div className="stack fields" onChange={updateCommand}>
+        {children}
+      </div>
+      {commandText && <Command text={commandText} />}
       <ErrorNotice error={error} />
       <div className="actions">
         {/* Leaving a corrected field removes its error, which would move the button away in the middle of a click. */}
@@ -58,7 +76,7 @@ export function Form({ mutation, submitLabel, variant = "primary", onSubmit, onC
         </Button>
         {onCancel && (
           <Button variant="quiet" onPress={onCancel} preventFocusOnPress>
-            Cancel
+            {isPending ? "Close" : "Cancel"}
           </Button>
         )}
       </div>
@@ -66,13 +84,25 @@ export function Form({ mutation, submitLabel, variant = "primary", onSubmit, onC
   );
 }
 
-type FieldProps = TextFieldProps & { name: string; label: string; hint?: string };
+type FieldProps = TextFieldProps & { name: string; label: string; hint?: string; placeholder?: string; rows?: number };
 
-export function Field({ label, hint, ...props }: FieldProps) {
+export function Field({ label, hint, placeholder, rows, ...props }: FieldProps) {
   return (
-    <TextField className="field" isRequired {...props}>
-      <Label>{label}</Label>
-      <Input />
+    <TextField className="field" isRequired autoComplete="off" spellCheck="false" {...props}>
+      <Label>
+        {label}
+        {props.isRequired === false && (
+          <span className="optional" aria-hidden>
+            {" "}
+            optional
+          </span>
+        )}
+      </Label>
+      {rows ? (
+        <TextArea rows={rows} placeholder={placeholder} autoCapitalize="none" />
+      ) : (
+        <Input placeholder={placeholder} autoCapitalize="none" />
+      )}
       {hint && (
         <Text slot="description" className="hint">
           {hint}

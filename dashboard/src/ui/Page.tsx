@@ -6,6 +6,8 @@ import logo from "./logo.svg";
 interface HeadingProps {
   title: string;
   description?: ReactNode;
+  badge?: ReactNode;
+  actions?: ReactNode;
 }
 
 export function Brand() {
@@ -17,22 +19,21 @@ export function Brand() {
   );
 }
 
-export function PageHeading({ title, description }: HeadingProps) {
+export function PageHeading({ title, windowTitle = title, ...parts }: HeadingProps & { windowTitle?: string }) {
   const heading = useRef<HTMLHeadingElement>(null);
 
   // Screen readers notice a new page only if the focus moves. A field with autoFocus keeps the focus.
   useEffect(() => {
-    if (!(document.activeElement instanceof HTMLInputElement)) heading.current?.focus();
+    if (!(document.activeElement instanceof HTMLInputElement)) heading.current?.focus({ preventScroll: true });
   }, [title]);
 
   return (
-    <div className="heading">
-      <title>{`${title} · Flynn`}</title>
+    <Heading {...parts}>
+      <title>{`${windowTitle} · Flynn`}</title>
       <h1 ref={heading} tabIndex={-1}>
         {title}
       </h1>
-      {description && <p>{description}</p>}
-    </div>
+    </Heading>
   );
 }
 
@@ -63,27 +64,29 @@ export function LoadingPage() {
   );
 }
 
-export function Section({
-  title,
-  description,
-  badge,
-  children,
-}: HeadingProps & { badge?: ReactNode; children?: ReactNode }) {
+export function Section({ title, description, badge, actions, children }: HeadingProps & { children?: ReactNode }) {
   const id = useId();
   return (
     <section className="card stack" aria-labelledby={id}>
-      <div className="heading">
-        <div className="row">
-          <h2 id={id}>{title}</h2>
-          {badge}
-        </div>
-        {description && <p>{description}</p>}
-      </div>
+      <Heading {...{ description, badge, actions }}>
+        <h2 id={id}>{title}</h2>
+      </Heading>
       {children}
     </section>
   );
 }
 
-export function Badge({ isActive, children }: { isActive?: boolean; children: ReactNode }) {
-  return <span className={isActive ? "badge success" : "badge"}>{children}</span>;
+function Heading({ description, badge, actions, children }: Omit<HeadingProps, "title"> & { children: ReactNode }) {
+  return (
+    <div className="heading-row">
+      <div className="heading">
+        <div className="inline wrap">
+          {children}
+          {badge}
+        </div>
+        {description && <p>{description}</p>}
+      </div>
+      {actions && <div className="actions">{actions}</div>}
+    </div>
+  );
 }

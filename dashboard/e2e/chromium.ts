@@ -1,0 +1,31 @@
+import { type Browser, type BrowserContextOptions, chromium } from "playwright-core";
+
+import { DESKTOP, Visit } from "./visit.ts";
+
+const ACTION_TIMEOUT_MS = 120_000;
+
+/** Starts a browser in which all names below `domain` lead to `address`. */
+export function launch(domain: string, address: string): Promise<Browser> {
+  return chromium.launch({
+    executablePath: "/usr/bin/chromium",
+    args: [
+      `--host-resolver-rules=MAP *.${domain} ${address}`,
+      "--no-proxy-server",
+      "--disable-gpu",
+      "--font-render-hinting=none",
+      "--disable-lcd-text",
+    ],
+  });
+}
+
+/** Opens a tab with cookies of its own. */
+export async function newVisit(browser: Browser, options: BrowserContextOptions = {}): Promise<Visit> {
+  const context = await browser.newContext({
+    ignoreHTTPSErrors: true,
+    viewport: DESKTOP,
+    reducedMotion: "reduce",
+    ...options,
+  });
+  context.setDefaultTimeout(ACTION_TIMEOUT_MS);
+  return new Visit(await context.newPage());
+}

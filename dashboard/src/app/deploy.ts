@@ -1,0 +1,56 @@
+// Creates and deploys releases in the same steps as the client.
+
+import { useQuery } from "@tanstack/react-query";
+
+import { api, bodyOf, ofApp } from "../api/client";
+import { isTemporary } from "../api/error";
+import type { AppSummary, Release } from "../api/types";
+
+const POLL_INTERVAL_MS = 1000;
+const MAX_FAILED_POLLS = 60;
+
+/** Returns an empty release for an app that has none. */
+async function currentRelease(app: AppSummary): Promise<Release> {
+  const { release } = await bodyOf(api.GET("/apps/{app}", ofApp(app)));
+  return release ? bodyOf(api.GET("/apps/{app}/release", ofApp(app))) : { app_id: app.id };
+}
+
+export function useCurrentRelease(app: AppSummary) {
+  return useQuery({ queryKey: ["get", "/apps/{app}/release", ofApp(app)], queryFn: () => currentRelease(app) });
+}
+
+/** Deploys a copy of the current release. Without a description, the controller describes the change. */
+export async function redeploy(app: AppSummary, description?: string, change?: (release: Release) => void) {
+  // A cached release could undo what a colleague has just deployed.
+  const release = await currentRelease(app);
+  change?.(release);
+
+  const body = { ...release, id: undefined, created_at: undefined };
+  const created = await bodyOf(api.POST("/releases", { params: { query: { description } }, body }));
+  await deploy(app, created.id ?? "");
+}
+
+/** Deploys a release and waits for the result. */
+export async function deploy(app: AppSummary, releaseId: string) {
+  let deployment = await bodyOf(api.POST("/apps/{app}/deploy", { ...ofApp(app), body: { id: releaseId } }));
+  const id = deployment.id ?? "";
+
+  let failedPolls = 0;
+  while (deployment.status !== "complete") {
+    if (deployment.status === "failed") throw new Error(`The deploy has failed: ${await failureReason(app, id)}`);
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+    try {
+      deployment = await bodyOf(api.GET("/deployments/{id}", { params: { path: { id } } }));
+    } catch (error) {
+      // The deployment outlives a restart of the controller.
+      if (!isTemporary(error) || ++failedPolls > MAX_FAILED_POLLS) throw error;
+    }
+  }
+}
+
+async function failureReason(app: AppSummary, deploymentId: string): Promise<string> {
+  const query = { app_id: app.id, object_types: "deployment", object_id: deploymentId };
+  const events = await bodyOf(api.GET("/events", { params: { query } }));
+  const errors = events.map(({ data }) => (data as { error?: string } | undefined)?.error);
+  return errors.find(Boolean) ?? "see the app's log";
+}

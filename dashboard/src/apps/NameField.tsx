@@ -1,0 +1,18 @@
+import type { ComponentProps } from "react";
+
+import { Field } from "../ui/Form";
+
+const RULE = "Use lower-case letters and digits, with single dashes between them.";
+
+/** The name of an app or a team. */
+export function NameField(props: Partial<ComponentProps<typeof Field>>) {
+  return (
+    <Field
+      name="name"
+      label="Name"
+      hint={RULE}
+      validate={(name) => (/^[a-z\d]+(-[a-z\d]+)*$/.test(name) ? null : RULE)}
+      {...props}
+    />
+  );
+}

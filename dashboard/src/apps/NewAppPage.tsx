@@ -1,0 +1,141 @@
+import { useMutation } from "@tanstack/react-query";
+import { Laptop } from "lucide-react";
+import { useState } from "react";
+import { Link, useNavigate } from "react-router";
+
+import { api, bodyOf, ofApp, useApi } from "../api/client";
+import { whyNotInTeam } from "../api/permissions";
+import { useUser } from "../api/session";
+import { useTeams } from "../api/useTeams";
+import { deployCommand, readSource, SOURCE_KINDS, SourceFields } from "../builds/SourceFields";
+import { appPath, buildPath } from "../shell/places";
+import { flynn, flynnApp, option } from "../text/command";
+import { Check, Radios, SelectField } from "../ui/Choice";
+import { Form, type FormValues } from "../ui/Form";
+import { Notice } from "../ui/Notice";
+import { PageHeading } from "../ui/Page";
+import { Loaded, NotAllowed } from "../ui/States";
+import { useParameter } from "../ui/useParameter";
+import { NameField } from "./NameField";
+
+const KINDS = [...SOURCE_KINDS, { value: "push", label: "My computer", icon: Laptop }] as const;
+
+export function NewAppPage() {
+  const reason = whyNotInTeam(useUser(), "developer");
+  const teams = useTeams("developer");
+
+  return (
+    <div className="page narrow">
+      <PageHeading
+        title="New app"
+        description="Choose where the code comes from. Flynn builds it and gives it an address."
+      />
+      <div className="card">
+        {reason ? (
+          <NotAllowed>{reason}</NotAllowed>
+        ) : (
+          <Loaded query={teams}>{(names) => <NewAppForm teams={names} />}</Loaded>
+        )}
+      </div>
+    </div>
+  );
+}
+
+function NewAppForm({ teams }: { teams: string[] }) {
+  const navigate = useNavigate();
+  const [chosenKind, setKind] = useParameter("source");
+  const kind = KINDS.find(({ value }) => value === chosenKind)?.value ?? "git";
+  const [isPrivate, setPrivate] = useState(false);
+  const connectsFirst = kind === "git" && isPrivate;
+  const hasPostgres = useApi("get", "/providers").data?.some(({ name }) => name === "postgres") ?? true;
+
+  // If a later step fails, the next attempt continues with the same app.
+  const [created, setCreated] = useState<{ id: string; name: string }>();
+
+  /** Returns the address of the page to show next. */
+  async function createAndDeploy(value: FormValues): Promise<string> {
+    const app = created ?? (await createApp(value("name"), value("team")));
+    setCreated(app);
+    if (value("database")) await ensureDatabase(app);
+    if (kind === "push") return appPath(app);
+
+    const source = readSource(kind, value);
+    if (connectsFirst) {
+      await api.PUT("/apps/{app}/repository", { ...ofApp(app), body: { url: source.location, branch: source.branch } });
+      return appPath(app, "/settings/repository");
+    }
+    const build = await bodyOf(api.POST("/apps/{app}/builds", { ...ofApp(app), body: source }));
+    return buildPath(app, build.id);
+  }
+
+  function command(value: FormValues): string {
+    const app = { name: value("name") || "NAME" };
+    const source = readSource(kind, value);
+    const lines = [flynn("create", option("--team", value("team")), app.name)];
+    if (value("database")) lines.push(flynnApp(app, "resource", "add", "postgres"));
+    lines.push(
+      connectsFirst
+        ? flynnApp(app, "repository", "connect", source.location, "--branch", source.branch)
+        : deployCommand(app, source),
+    );
+    return lines.join("\n");
+  }
+
+  const create = useMutation({ mutationKey: ["action"], mutationFn: createAndDeploy });
+
+  return (
+    <Form
+      mutation={create}
+      submitLabel={kind === "push" || connectsFirst ? "Create app" : "Create and deploy"}
+      command={command}
+      onSubmit={(value) => create.mutate(value, { onSuccess: (path) => void navigate(path) })}
+    >
+      <Radios label="Source" look="tiles" options={KINDS} value={kind} onChange={setKind} />
+      <SourceFields key={kind} kind={kind} needsBranch={connectsFirst} />
+      {kind === "git" && (
+        <Check
+          label="The repository is private"
+          hint="Use its SSH address. You get a deploy key to add before the first build."
+          checked={isPrivate}
+          onChange={() => setPrivate(!isPrivate)}
+        />
+      )}
+      <hr />
+      <div className="field-row">
+        <NameField
+          hint="The name becomes part of the app's address."
+          placeholder="my-app"
+          isReadOnly={Boolean(created)}
+        />
+        {teams.length > 1 && <SelectField name="team" label="Team" options={teams} disabled={Boolean(created)} />}
+      </div>
+      {hasPostgres && (
+        <Check
+          name="database"
+          label="Add a PostgreSQL database"
+          hint="The app finds it in the variable DATABASE_URL."
+        />
+      )}
+      {created && create.isError && (
+        <Notice tone="warning">
+          The app <Link to={appPath(created)}>{created.name}</Link> exists now, but has no code yet. Correct the form
+          and try again.
+        </Notice>
+      )}
+    </Form>
+  );
+}
+
+async function createApp(name: string, team: string) {
+  const { id = "" } = await bodyOf(api.POST("/apps", { params: { query: { team } }, body: { name } }));
+  return { id, name };
+}
+
+async function ensureDatabase(app: { id: string }) {
+  const attachments = await bodyOf(api.GET("/apps/{app}/attachments", ofApp(app)));
+  if (attachments.length > 0) return;
+  await api.POST("/providers/{provider}/resources", {
+    params: { path: { provider: "postgres" } },
+    body: { apps: [app.id] },
+  });
+}

@@ -1,0 +1,40 @@
+import { Undo2 } from "lucide-react";
+
+import { api, bodyOf } from "../api/client";
+import { whyNot } from "../api/permissions";
+import type { HistoryEntry } from "../api/types";
+import { deploy } from "../app/deploy";
+import { useApp } from "../app/useApp";
+import { flynnApp } from "../text/command";
+import { Action } from "../ui/Action";
+import { Differences } from "./Differences";
+
+export function RollbackAction({ entry }: { entry: HistoryEntry }) {
+  const app = useApp();
+  const version = `v${entry.number}`;
+  if (entry.status !== "replaced") return null;
+
+  async function rollBack() {
+    const release = await bodyOf(api.GET("/releases/{id}", { params: { path: { id: entry.release } } }));
+    if (!release.artifacts?.length) throw new Error(`${version} has no code to run. Choose a later release.`);
+    await deploy(app, entry.release);
+  }
+
+  return (
+    <Action
+      label="Roll back"
+      icon={Undo2}
+      disabledReason={
+        whyNot(app, "deploy") ?? (entry.release === app.release ? "The app runs this release already." : undefined)
+      }
+      title={`Roll back to ${version}`}
+      description={`The app gets the code and the variables of ${version} again. The data in databases and volumes stays as it is.`}
+      submitLabel="Roll back"
+      command={() => flynnApp(app, "release", "rollback", version)}
+      run={rollBack}
+      success={`Rolled back to ${version}.`}
+    >
+      <Differences from={app.release} to={entry.release} />
+    </Action>
+  );
+}

@@ -1,0 +1,128 @@
+import { useMutation } from "@tanstack/react-query";
+import type { LucideIcon } from "lucide-react";
+import { type ReactNode, useEffect, useRef, useState } from "react";
+
+import { refreshAll } from "../api/cache";
+import { Button, type Variant } from "./Button";
+import { Dialog } from "./Dialog";
+import { Field, Form, type FormValues } from "./Form";
+import { toast } from "./toast";
+
+interface DialogProps<Result> {
+  title: string;
+  /** Says what will happen. For a destructive action, says what will be lost. */
+  description: ReactNode;
+  submitLabel: string;
+  isDestructive?: boolean;
+  /** A name that the person must type first, where data is lost for good. */
+  confirmation?: string;
+  command: (value: FormValues) => string;
+  run: (value: FormValues) => Promise<Result>;
+  /** The message after success. */
+  success: string;
+  /** Keeps the dialog open if it returns something to show, such as a new secret. */
+  showResult?: (result: Result) => ReactNode;
+  /** The form's fields. */
+  children?: ReactNode;
+}
+
+interface TriggerProps {
+  /** Without a label, the button shows only its icon, and the dialog's title names it. */
+  label?: string;
+  icon?: LucideIcon;
+  variant?: Variant;
+  disabledReason?: string;
+}
+
+/** A button that changes something: it opens a dialog that explains the change, asks for input and shows the command. */
+export function Action<Result>({
+  label,
+  icon,
+  variant,
+  disabledReason,
+  ...dialog
+}: TriggerProps & DialogProps<Result>) {
+  const [isOpen, setOpen] = useState(false);
+
+  return (
+    <>
+      <Button
+        icon={icon}
+        variant={variant ?? (label ? "secondary" : "quiet")}
+        aria-label={label ? undefined : dialog.title}
+        aria-haspopup="dialog"
+        disabledReason={disabledReason}
+        onPress={() => setOpen(true)}
+      >
+        {label}
+      </Button>
+      {isOpen && <ActionDialog {...dialog} onClose={() => setOpen(false)} />}
+    </>
+  );
+}
+
+function ActionDialog<Result>(props: DialogProps<Result> & { onClose: () => void }) {
+  const { confirmation, showResult, onClose } = props;
+  // Live updates arrive while the action runs. They must not turn "Turn on" into "Turn off" under the person's eyes.
+  const [{ title, description, submitLabel, success }] = useState(props);
+
+  const isOpen = useRef(true);
+  useEffect(() => {
+    isOpen.current = true;
+    return () => {
+      isOpen.current = false;
+    };
+  }, []);
+
+  // The action goes on if the dialog closes, and then reports by toast.
+  const mutation = useMutation({
+    mutationKey: ["action"],
+    mutationFn: props.run,
+    onSuccess(result) {
+      if (isOpen.current && showResult?.(result)) return;
+      toast(success);
+      if (isOpen.current) onClose();
+    },
+    onError(error) {
+      if (!isOpen.current) toast(`${title}: ${error.message}`, "error");
+    },
+    onSettled: () => void refreshAll(),
+  });
+
+  const result = mutation.isSuccess && showResult?.(mutation.data);
+  if (result) {
+    return (
+      <Dialog title={title} onClose={onClose}>
+        {result}
+        <div className="actions">
+          <Button variant="primary" autoFocus onPress={onClose}>
+            Done
+          </Button>
+        </div>
+      </Dialog>
+    );
+  }
+
+  return (
+    <Dialog title={title} description={description} onClose={onClose}>
+      <Form
+        mutation={mutation}
+        submitLabel={submitLabel}
+        variant={props.isDestructive ? "danger" : "primary"}
+        command={props.command}
+        onSubmit={mutation.mutate}
+        onCancel={onClose}
+      >
+        {props.children}
+        {confirmation && (
+          <Field
+            name="confirmation"
+            label={`Type ${confirmation} to confirm`}
+            autoFocus
+            validate={(typed) => (typed === confirmation ? null : `Type ${confirmation} exactly.`)}
+          />
+        )}
+      </Form>
+    </Dialog>
+  );
+}
