@@ -4,7 +4,7 @@ import { useApp } from "./useApp";
 
 /** Returns a name such as `web.1`, as the client shows it. */
 export function jobName(job: Job): string {
-  return `${job.type ?? "run"}.${job.meta?.["flynn-job-number"] ?? job.uuid?.slice(0, 8) ?? ""}`;
+  return `${job.type ?? "run"}.${job.meta?.["flynn-job-number"] ?? job.uuid.slice(0, 8)}`;
 }
 
 function sortByName(jobs: Job[]): Job[] {

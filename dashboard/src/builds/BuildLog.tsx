@@ -2,7 +2,7 @@ import { useEffect, useMemo, useState } from "react";
 
 import { refreshAll } from "../api/cache";
 import { followStream } from "../api/stream";
-import type { Build } from "../api/types";
+import type { Schemas } from "../api/types";
 import { linesOfOutput } from "../logs/lines";
 import { LogView } from "../logs/LogView";
 
@@ -19,7 +19,7 @@ export function BuildLog({ appId, buildId }: { appId: string; buildId: string })
       },
       onInterrupt: () => setState("Reconnecting…"),
       onMessage(data) {
-        const { text = "", ended } = data as { text?: string; ended?: Build | null };
+        const { text, ended } = data as Schemas["BuildOutput"];
         setOutput((previous) => previous + text);
         if (!ended) return;
 

@@ -51,6 +51,11 @@ function Report({ report }: { report: ClusterReport }) {
         }}
       />
       <div className="stack tight">
+        {!report.is_complete && (
+          <Banner tone="warning" title="This report is incomplete">
+            A part of the platform did not answer, so there may be more problems.
+          </Banner>
+        )}
         {report.activities.map((activity) => (
           <Banner key={activity} tone="busy" title="In progress">
             <Advice text={activity} />

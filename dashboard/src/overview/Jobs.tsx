@@ -26,7 +26,7 @@ export function Jobs() {
           <Table
             label="Jobs"
             rows={rows}
-            rowKey={(job) => job.uuid ?? ""}
+            rowKey={(job) => job.uuid}
             pageSize={10}
             empty={<p className="muted">No job is running.</p>}
             columns={{

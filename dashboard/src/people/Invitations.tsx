@@ -27,7 +27,7 @@ export function showLink({ email, url, expires_at }: Invitation) {
         Send this link to <strong>{email}</strong>. It works once, expires <Time value={expires_at} />, and is not shown
         again.
       </p>
-      <CopyBlock label="Invitation link" text={url ?? ""} />
+      <CopyBlock label="Invitation link" text={url} />
     </>
   );
 }

@@ -128,7 +128,7 @@ function NewToken() {
           <p>
             Copy the token now, because it is not shown again. The client reads it from <code>FLYNN_TOKEN</code>.
           </p>
-          <CopyBlock label="Token" text={secret ?? ""} />
+          <CopyBlock label="Token" text={secret} />
         </>
       )}
     >

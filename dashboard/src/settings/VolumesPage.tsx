@@ -135,7 +135,7 @@ function StoredData() {
           <Table
             label="Stored data"
             rows={rows}
-            rowKey={(volume) => volume.id ?? ""}
+            rowKey={(volume) => volume.id}
             columns={{
               Volume: (volume) => (
                 <Detailed detail={volume.id}>
@@ -146,7 +146,7 @@ function StoredData() {
               Host: (volume) => volume.host_id,
               Created: (volume) => <Time value={volume.created_at} />,
             }}
-            actions={({ id = "", path = "" }) => (
+            actions={({ id, path = "" }) => (
               <Action
                 icon={Trash2}
                 disabledReason={whyNot(app, "deploy")}

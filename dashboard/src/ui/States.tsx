@@ -45,7 +45,7 @@ export function Skeleton() {
 }
 
 interface LoadedProps<Data> {
-  query: { data: Data | undefined; error: { message: string } | null; refetch: () => unknown };
+  query: { data: Data | undefined; error?: { message: string } | null; refetch: () => unknown };
   children: (data: Data) => ReactNode;
 }
 
