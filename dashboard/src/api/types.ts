@@ -13,6 +13,7 @@ export type Build = Schemas["Build"];
 export type BuildState = Schemas["BuildState"];
 export type ChannelKind = Schemas["ChannelKind"];
 export type ClusterReport = Schemas["ClusterReport"];
+export type Deployment = Schemas["Deployment"];
 export type DomainStatus = Schemas["DomainStatus"];
 export type Grant = Schemas["Grant"];
 export type HistoryEntry = Schemas["HistoryEntry"];

@@ -4,7 +4,7 @@ import { useQuery } from "@tanstack/react-query";
 
 import { api, bodyOf, ofApp } from "../api/client";
 import { isTemporary } from "../api/error";
-import type { AppSummary, Release } from "../api/types";
+import type { AppSummary, Deployment, Release } from "../api/types";
 
 const POLL_INTERVAL_MS = 1000;
 const MAX_FAILED_POLLS = 60;
@@ -21,6 +21,12 @@ export function useCurrentRelease(app: AppSummary) {
 
 /** Deploys a copy of the current release. Without a description, the controller describes the change. */
 export async function redeploy(app: AppSummary, description?: string, change?: (release: Release) => void) {
+  // An app has one deployment at a time, and this change must build on its result.
+  const [newest] = await bodyOf(
+    api.GET("/apps/{app}/deployments", { params: { path: { app: app.id }, query: { limit: 1 } } }),
+  );
+  if (newest) await waitUntilEnded(newest);
+
   // A cached release could undo what a colleague has just deployed.
   const release = await currentRelease(app);
   change?.(release);
@@ -32,12 +38,16 @@ export async function redeploy(app: AppSummary, description?: string, change?: (
 
 /** Deploys a release and waits for the result. */
 export async function deploy(app: AppSummary, releaseId: string) {
-  let deployment = await bodyOf(api.POST("/apps/{app}/deploy", { ...ofApp(app), body: { id: releaseId } }));
-  const id = deployment.id ?? "";
+  const started = await bodyOf(api.POST("/apps/{app}/deploy", { ...ofApp(app), body: { id: releaseId } }));
+  const { id = "", status } = await waitUntilEnded(started);
+  if (status === "failed") throw new Error(`The deploy has failed: ${await failureReason(app, id)}`);
+}
 
+async function waitUntilEnded(deployment: Deployment): Promise<Deployment> {
+  const id = deployment.id ?? "";
   let failedPolls = 0;
-  while (deployment.status !== "complete") {
-    if (deployment.status === "failed") throw new Error(`The deploy has failed: ${await failureReason(app, id)}`);
+
+  while (deployment.status === "pending" || deployment.status === "running") {
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
     try {
       deployment = await bodyOf(api.GET("/deployments/{id}", { params: { path: { id } } }));
@@ -46,6 +56,7 @@ export async function deploy(app: AppSummary, releaseId: string) {
       if (!isTemporary(error) || ++failedPolls > MAX_FAILED_POLLS) throw error;
     }
   }
+  return deployment;
 }
 
 async function failureReason(app: AppSummary, deploymentId: string): Promise<string> {

@@ -11,7 +11,8 @@ const SHOWN_AT_FIRST = 2;
 
 /** The open problems that notifications report. */
 export function Problems() {
-  const problems = useApi("get", "/problems", undefined, POLL).data ?? [];
+  // Every new cluster lacks a backup. The page Cluster says so, but a warning should not be the first thing to see.
+  const problems = useApi("get", "/problems", undefined, POLL).data?.filter(({ topic }) => topic !== "no-backup") ?? [];
   const [limit, setLimit] = useState(SHOWN_AT_FIRST);
   if (problems.length === 0) return null;
 

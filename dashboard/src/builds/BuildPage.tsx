@@ -81,7 +81,7 @@ function NextStep({ build }: { build: Build }) {
         isDestructive
         command={() => flynnApp(app, "deploy", "cancel")}
         run={() => api.DELETE("/apps/{app}/builds/{id}", { params: { path: { app: app.id, id: build.id } } })}
-        success="The build is cancelled."
+        success="Asked the build to stop."
       />
     );
   }

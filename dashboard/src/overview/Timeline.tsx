@@ -64,6 +64,7 @@ function Entry({ entry }: { entry: TimelineEntry }) {
         <Icon />
       </span>
       <div>
+        {entry.kind === "release" && <strong>v{entry.object_id} </strong>}
         {path ? (
           <Link className="plain-link" to={path}>
             {entry.text}

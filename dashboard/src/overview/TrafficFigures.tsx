@@ -43,9 +43,7 @@ export function TrafficFigures({ metrics, period }: { metrics: AppMetrics | unde
         ),
         Memory: (
           <Detailed
-            detail={
-              largest?.limit ? `of ${formatBytes(largest.limit)} for a ${largest.type} job` : "of the largest job"
-            }
+            detail={largest?.limit ? `of ${formatBytes(largest.limit)} per ${largest.type} job` : "of the largest job"}
           >
             {formatValue(largest?.used, formatBytes)}
             <Sparkline values={largest?.values} />

@@ -1,12 +1,11 @@
-import { useMutation } from "@tanstack/react-query";
 import type { LucideIcon } from "lucide-react";
-import { type ReactNode, useEffect, useRef, useState } from "react";
+import { type ReactNode, useState } from "react";
 
-import { refreshAll } from "../api/cache";
 import { Button, type Variant } from "./Button";
 import { Dialog } from "./Dialog";
 import { Field, Form, type FormValues } from "./Form";
 import { toast } from "./toast";
+import { useAction } from "./useAction";
 
 interface DialogProps<Result> {
   title: string;
@@ -66,27 +65,10 @@ function ActionDialog<Result>(props: DialogProps<Result> & { onClose: () => void
   // Live updates arrive while the action runs. They must not turn "Turn on" into "Turn off" under the person's eyes.
   const [{ title, description, submitLabel, success }] = useState(props);
 
-  const isOpen = useRef(true);
-  useEffect(() => {
-    isOpen.current = true;
-    return () => {
-      isOpen.current = false;
-    };
-  }, []);
-
-  // The action goes on if the dialog closes, and then reports by toast.
-  const mutation = useMutation({
-    mutationKey: ["action"],
-    mutationFn: props.run,
-    onSuccess(result) {
-      if (isOpen.current && showResult?.(result)) return;
-      toast(success);
-      if (isOpen.current) onClose();
-    },
-    onError(error) {
-      if (!isOpen.current) toast(`${title}: ${error.message}`, "error");
-    },
-    onSettled: () => void refreshAll(),
+  const mutation = useAction(title, props.run, (result, isOpen) => {
+    if (isOpen && showResult?.(result)) return;
+    toast(success);
+    if (isOpen) onClose();
   });
 
   const result = mutation.isSuccess && showResult?.(mutation.data);

@@ -49,7 +49,14 @@ export function Form({ mutation, submitLabel, variant = "primary", command, onSu
   function updateCommand() {
     if (command && form.current) setCommandText(command(readValues(form.current)));
   }
-  useEffect(updateCommand);
+
+  // Fields can appear without this component rendering, for example when their data has loaded.
+  useEffect(() => {
+    const observer = new MutationObserver(updateCommand);
+    if (form.current) observer.observe(form.current, { childList: true, subtree: true });
+    updateCommand();
+    return () => observer.disconnect();
+  });
 
   useEffect(() => {
     if (!(error instanceof ApiError) || !error.field) return;

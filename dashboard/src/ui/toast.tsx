@@ -1,10 +1,10 @@
-import { CircleAlert, CircleCheck, Info, X } from "lucide-react";
+import { CircleAlert, CircleCheck, Hourglass, Info, X } from "lucide-react";
 
 import { createStore } from "./store";
 
 const VISIBLE_DURATION_MS = 5000;
 const MAX_TOASTS = 3;
-const ICONS = { success: CircleCheck, note: Info, error: CircleAlert };
+const ICONS = { success: CircleCheck, note: Info, progress: Hourglass, error: CircleAlert };
 
 interface Toast {
   text: string;
@@ -17,11 +17,12 @@ function dismiss(shown: Toast) {
   toasts.update((all) => all.filter((other) => other !== shown));
 }
 
-/** Reports the result of an action. An error stays until it is dismissed. */
+/** Reports on an action, and returns a function that dismisses the report. Errors and progress stay until then. */
 export function toast(text: string, tone: Toast["tone"] = "success") {
   const added = { text, tone };
   toasts.update((all) => [...all.filter((other) => other.text !== text), added].slice(-MAX_TOASTS));
-  if (tone !== "error") setTimeout(() => dismiss(added), VISIBLE_DURATION_MS);
+  if (tone === "success" || tone === "note") setTimeout(() => dismiss(added), VISIBLE_DURATION_MS);
+  return () => dismiss(added);
 }
 
 export function Toasts() {
