@@ -1,0 +1,242 @@
+// A newcomer's first hour on a new cluster. LINK is the first administrator's link.
+
+import assert from "node:assert/strict";
+
+import { newVisit } from "./chromium.ts";
+import { forEachPage } from "./pages.ts";
+import { assertSiblingIsPowerless } from "./sibling.ts";
+import { accept } from "./steps.ts";
+import { flynn, PASSWORD, runStory, type Story, waitUntil } from "./story.ts";
+import type { Visit } from "./visit.ts";
+
+const APP = "hello";
+const MARKUP = '<b id="markup">Good morning</b>';
+const CRASH = "cannot read the page missing.html";
+
+/** All that a viewer may press. None of these changes anything of the team. */
+const HARMLESS_BUTTONS = /^(Show |Download |Copy|Jump to the end)/;
+
+function health(visit: Visit, text: string) {
+  return visit.page.getByRole("status", { name: "Health" }).getByText(text);
+}
+
+/** Reloads a site beside the dashboard, in a tab of its own, until the condition holds. */
+async function visitSite({ admin, origin }: Story, name: string, until: (text: string) => boolean | Promise<boolean>) {
+  const tab = await admin.page.context().newPage();
+  await waitUntil(`a visit to ${name} has its effect`, async () => {
+    const text = await tab.goto(origin.replace("dashboard", name)).then(
+      () => tab.locator("body").innerText(),
+      () => "",
+    );
+    return until(text);
+  });
+  await tab.close();
+}
+
+async function deployTheExample({ admin }: Story) {
+  await admin.follow("Apps", "New app");
+  await admin.page.getByRole("radio", { name: "Example" }).click();
+  await admin.waitFor(admin.page.getByRole("radio", { name: "Welcome" }));
+  await admin.field("Name").fill(APP);
+  await admin.checkEveryLook("new-app");
+  await admin.button("Create and deploy").click();
+  await admin.waitFor(admin.heading("Build"));
+}
+
+async function leaveWhileItBuilds({ admin }: Story) {
+  const buildPage = admin.page.url();
+  await admin.page.goto("about:blank");
+  await waitUntil("the app runs", async () => /web.* up /.test(await flynn("-a", APP, "ps")));
+
+  await admin.page.goto(buildPage);
+  await admin.waitFor(admin.link("Open the app"));
+  await admin.waitFor(admin.page.locator(".log-line"));
+  await admin.waitFor(health(admin, "Healthy"));
+}
+
+async function addADatabase({ admin }: Story) {
+  await admin.follow("Settings", "Databases");
+  await admin.button("Add database").click();
+  await admin.dialog.getByText("Show the flynn command").click();
+  assert.equal(await admin.copyBlock("Equivalent command").innerText(), `flynn -a ${APP} resource add postgres`);
+  await admin.checkEveryLook("add-database");
+  await admin.submit();
+  await admin.waitFor(admin.row("DATABASE_URL"));
+}
+
+async function pasteVariables({ admin }: Story) {
+  await admin.follow("Environment");
+  await admin.button("Paste .env").click();
+  await admin.field("Content").fill(`# A comment\nGREETING='${MARKUP}'\nLOG_LEVEL=debug`);
+  await admin.submit();
+  await admin.button("Review and deploy").click();
+  await admin.check("review", admin.heading("Deploy 2 changes"));
+  await admin.submit();
+
+  await admin.page.reload();
+  await admin.waitFor(admin.button("Reveal GREETING"));
+  assert.doesNotMatch(await admin.page.content(), /Good morning/);
+  await admin.button("Reveal GREETING").click();
+  await admin.waitFor(admin.page.getByText(MARKUP));
+  assert.equal(await admin.page.locator("#markup").count(), 0);
+}
+
+async function addADomain(story: Story) {
+  const { admin, domain } = story;
+  await admin.follow("Domains");
+  await admin.button("Add domain").click();
+  await admin.field("Domain").fill(`www.${domain}`);
+  await admin.page.getByRole("radio", { name: "The cluster's certificate" }).check();
+  await admin.submit();
+
+  await admin.waitFor(admin.row(`www.${domain}`));
+  await visitSite(story, "www", (text) => text.includes("Good morning"));
+}
+
+async function breakTheApp(story: Story) {
+  const { admin } = story;
+  await admin.follow("Environment");
+  await admin.button("Add variable").click();
+  await admin.field("Name").fill("PAGE");
+  await admin.field("Value").fill("missing.html");
+  await admin.submit();
+  await admin.button("Review and deploy").click();
+  await admin.submit();
+  assert.equal(await flynn("-a", APP, "env", "get", "GREETING"), MARKUP, "a hidden variable keeps its value");
+
+  await admin.follow("Overview");
+  await visitSite(story, APP, () => health(admin, "Crashing").isVisible());
+}
+
+async function readWhy({ admin }: Story) {
+  await admin.follow("Read the log");
+  const log = admin.page.getByRole("log", { name: "Log" });
+  await admin.waitFor(log.getByText(CRASH));
+
+  await admin.page.getByRole("searchbox").fill(CRASH);
+  await admin.check("log-search", log.locator("mark"));
+  await admin.follow("Overview");
+  await admin.checkEveryLook("crashing");
+}
+
+async function rollBack(story: Story) {
+  const { admin } = story;
+  await admin.follow("Releases");
+  await admin
+    .row(/GREETING/)
+    .getByRole("button", { name: "Roll back" })
+    .click();
+  await admin.check("roll-back", admin.dialog.getByText("Variable PAGE"));
+  await admin.submit();
+  await visitSite(story, APP, (text) => text.includes("Good morning"));
+}
+
+async function jumpToTheLog({ admin }: Story) {
+  await admin.page.keyboard.press("Control+k");
+  await admin.dialog.getByRole("combobox").fill(`${APP} logs`);
+  await admin.check("palette", admin.dialog.getByRole("option", { name: `Logs ${APP}`, selected: true }));
+  await admin.page.keyboard.press("Enter");
+
+  await admin.waitFor(admin.page.locator(".log-line"));
+  await flynn("-a", APP, "run", "-l", "printenv", "GREETING");
+  await admin.waitFor(admin.page.getByRole("log").getByText(MARKUP));
+  assert.equal(await admin.page.locator("#markup").count(), 0);
+}
+
+async function openTerminals({ admin }: Story) {
+  await admin.follow("Terminal");
+  // The list must not hold the job that the rollback has replaced.
+  await admin.page.reload();
+
+  for (const [label, type] of [
+    ["In a new job", ""],
+    ["In web.1", "web"],
+  ] as const) {
+    await admin.page.getByRole("combobox", { name: "Job" }).selectOption({ label });
+    await admin.button("Open shell").click();
+    await admin.waitFor(admin.page.getByText("Connected", { exact: true }));
+    await admin.page.keyboard.insertText('echo "[$FLYNN_PROCESS_TYPE] ${DATABASE_URL%%:*}"');
+    await admin.page.keyboard.press("Enter");
+    await admin.check("shell", admin.page.getByText(`[${type}] postgres`));
+    await admin.page.keyboard.type("exit 3\n");
+    await admin.waitFor(admin.page.getByText("The shell has exited with status 3"));
+  }
+}
+
+async function lookAtEveryPage({ admin }: Story) {
+  await forEachPage(admin, APP, (name) => admin.checkEveryLook(name));
+}
+
+async function inviteAViewerWhoCanChangeNothing({ admin, browser, origin }: Story) {
+  await admin.follow("People");
+  await admin.button("Invite").click();
+  await admin.field("E-mail address").fill("viewer@example.com");
+  await admin.dialog.getByRole("combobox", { name: "Team" }).selectOption("default");
+  await admin.dialog.getByRole("radio", { name: "Viewer" }).check();
+  await admin.submit();
+  const link = await admin.copyBlock("Invitation link").innerText();
+  await admin.button("Done").click();
+
+  const viewer = await newVisit(browser);
+  viewer.forbidConsoleErrors();
+  await accept(viewer, link, "viewer@example.com", PASSWORD);
+  await forEachPage(viewer, APP, async (name) => {
+    if (["account", "tokens"].includes(name)) return;
+    if (["terminal", "cluster"].includes(name))
+      await viewer.check(`viewer-${name}`, viewer.page.getByText("Not allowed"));
+
+    const enabled = viewer.page.getByRole("main").getByRole("button", { disabled: false });
+    const labels = await enabled.evaluateAll((buttons) =>
+      buttons.map((button) => button.ariaLabel ?? button.textContent),
+    );
+    assert.deepEqual(
+      labels.filter((label) => !HARMLESS_BUTTONS.test(label)),
+      [],
+      `buttons on the page ${name}`,
+    );
+  });
+
+  await viewer.follow("Apps", APP);
+  await viewer.button("Restart").press("Enter");
+  await viewer.check("viewer-overview", viewer.page.getByText("This needs the role developer"));
+
+  // Disabled buttons are a courtesy. The controller has to refuse too.
+  for (const [method, path] of [
+    ["DELETE", ""],
+    ["POST", "/builds"],
+    ["GET", "/env/GREETING"],
+  ] as const) {
+    const status = await viewer.page.evaluate(async ({ url, method }) => (await fetch(url, { method })).status, {
+      url: `${origin}/api/apps/${APP}${path}`,
+      method,
+    });
+    assert.equal(status, 403, `${method} ${path}`);
+  }
+  await viewer.page.context().close();
+}
+
+async function visitTheAppWhileLoggedIn(story: Story) {
+  await assertSiblingIsPowerless(story, APP);
+}
+
+async function seeTheAppHealthyAgain({ admin }: Story) {
+  await admin.follow("Apps", APP);
+  await admin.waitFor(health(admin, "Healthy"));
+}
+
+await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
+  deployTheExample,
+  leaveWhileItBuilds,
+  addADatabase,
+  pasteVariables,
+  addADomain,
+  breakTheApp,
+  readWhy,
+  rollBack,
+  jumpToTheLog,
+  openTerminals,
+  lookAtEveryPage,
+  inviteAViewerWhoCanChangeNothing,
+  visitTheAppWhileLoggedIn,
+  seeTheAppHealthyAgain,
+]);

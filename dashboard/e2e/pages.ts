@@ -1,0 +1,24 @@
+import type { Visit } from "./visit.ts";
+
+const SETTINGS = ["Domains", "Databases", "Volumes", "Scheduled jobs", "Deploy on push", "Access", "General"];
+const OTHER_PAGES = ["Cluster", "Command line", "People", "Tokens", "Notifications", "Audit log", "Teams"];
+
+/** Opens each page by the links that lead to it. The app must have a build. */
+export async function forEachPage(visit: Visit, app: string, inspect: (name: string) => Promise<void>): Promise<void> {
+  async function open(name: string, ...links: (string | RegExp)[]) {
+    await visit.follow(...links);
+    await visit.waitUntilLoaded();
+    if (["Logs", "Build"].includes(name)) await visit.waitFor(visit.page.locator(".log-line"));
+    await inspect(name.toLowerCase().replaceAll(" ", "-"));
+  }
+
+  await open("Apps", "Apps");
+  await open("Overview", app);
+  for (const name of ["Metrics", "Logs", "Terminal", "Releases"]) await open(name, name);
+  await open("Release", /^v\d+ /);
+  await open("Build", "Releases", "Build log");
+  await open("Environment", "Settings");
+  for (const name of [...SETTINGS, ...OTHER_PAGES]) await open(name, name);
+  await open("Team", "default");
+  await open("Account", /^Account of/);
+}
