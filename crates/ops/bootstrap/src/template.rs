@@ -30,13 +30,17 @@ impl Renderer {
         Self { data: json!({"StepData": steps, "SortedHostIPs": host_ips, "Singleton": singleton}), scope }
     }
 
-    /// Renders every string. Invalid or failing templates stay unchanged. Empty variables are removed from `env`
-    /// objects.
+    /// Renders every string. Invalid or failing templates stay unchanged. A variable whose template gives nothing is
+    /// removed from its `env` object. One that is written as empty stays, because it hides a variable of the release.
     pub(crate) fn fields(&self, fields: &mut Map<String, Value>) {
         for (name, value) in fields {
-            self.value(value);
-            if let (true, Value::Object(env)) = (name == "env", value) {
-                env.retain(|_, value| value.as_str() != Some(""));
+            match value {
+                Value::Object(env) if name == "env" => env.retain(|_, value| {
+                    let was_empty = *value == "";
+                    self.value(value);
+                    was_empty || *value != ""
+                }),
+                _ => self.value(value),
             }
         }
     }
