@@ -96,7 +96,7 @@ function Header({ app }: { app: AppSummary }) {
               run={() => redeploy(app, "Restart")}
               success={`Restarted ${app.name}.`}
             />
-            <DeployAction />
+            <DeployAction label="Deploy code" variant={pathname === appPath(app) ? "primary" : "secondary"} />
           </>
         }
       />

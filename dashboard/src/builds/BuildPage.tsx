@@ -10,7 +10,7 @@ import { flynnApp } from "../text/command";
 import { capitalize, formatDuration } from "../text/format";
 import { Action } from "../ui/Action";
 import { Badge } from "../ui/Badge";
-import { Banner } from "../ui/Banner";
+import { Advice, Banner } from "../ui/Banner";
 import { Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
 import { Facts } from "../ui/Table";
@@ -47,7 +47,7 @@ export function BuildPage() {
           >
             {build.state === "failed" && (
               <Banner tone="error" title="The build has failed">
-                {build.error}
+                <Advice text={build.error} />
               </Banner>
             )}
             <Facts
@@ -93,7 +93,7 @@ function NextStep({ build }: { build: Build }) {
         See what runs
       </Link>
       {app.url && (
-        <a className="button" href={app.url} target="_blank" rel="noreferrer">
+        <a className="button primary" href={app.url} target="_blank" rel="noreferrer">
           Open the app <ArrowUpRight />
         </a>
       )}

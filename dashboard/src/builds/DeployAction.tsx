@@ -8,6 +8,7 @@ import type { Source } from "../api/types";
 import { useApp } from "../app/useApp";
 import { buildPath } from "../shell/places";
 import { Action } from "../ui/Action";
+import type { Variant } from "../ui/Button";
 import { Radios } from "../ui/Choice";
 import type { FormValues } from "../ui/Form";
 import { Loaded } from "../ui/States";
@@ -18,7 +19,7 @@ function sourceOf(value: FormValues): Source {
   return readSource((value("kind") || "git") as Source["kind"], value);
 }
 
-export function DeployAction({ label = "Deploy" }: { label?: string }) {
+export function DeployAction({ label, variant = "primary" }: { label: string; variant?: Variant }) {
   const app = useApp();
   const navigate = useNavigate();
 
@@ -34,7 +35,7 @@ export function DeployAction({ label = "Deploy" }: { label?: string }) {
     <Action
       label={label}
       icon={Rocket}
-      variant="primary"
+      variant={variant}
       disabledReason={app.is_system ? "System apps get new code with flynn-host update." : whyNot(app, "deploy")}
       title={`Deploy ${app.name}`}
       description="Flynn builds the code, and replaces the app's jobs once the new ones are up."

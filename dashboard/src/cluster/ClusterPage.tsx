@@ -1,7 +1,7 @@
 import { POLL, useApi } from "../api/client";
 import { useUser } from "../api/session";
 import type { ClusterReport } from "../api/types";
-import { capitalize, formatBytes, sentence } from "../text/format";
+import { capitalize, formatBytes } from "../text/format";
 import { Badge, Status } from "../ui/Badge";
 import { Advice, Banner } from "../ui/Banner";
 import { CopyBlock } from "../ui/CopyBlock";
@@ -63,7 +63,7 @@ function Report({ report }: { report: ClusterReport }) {
         ))}
         {report.warnings.map(({ problem, remedy }) => (
           <Banner key={problem} tone="warning" title={capitalize(problem)}>
-            <Advice text={sentence(remedy)} />
+            <Advice text={remedy} />
           </Banner>
         ))}
       </div>

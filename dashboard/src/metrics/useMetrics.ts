@@ -4,7 +4,7 @@ import { api, bodyOf } from "../api/client";
 
 const HOUR_MS = 3_600_000;
 const POINTS = 180;
-const OPTIONS = { refetchInterval: 30_000, staleTime: 10_000, placeholderData: keepPreviousData };
+const OPTIONS = { refetchInterval: 15_000, staleTime: 10_000, placeholderData: keepPreviousData };
 
 export const RANGES = [
   { value: "1h", label: "1h", period: "last hour", hours: 1 },

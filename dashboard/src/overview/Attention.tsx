@@ -5,6 +5,7 @@ import { useApp } from "../app/useApp";
 import { describeSource, isActive, useBuilds } from "../builds/builds";
 import { appPath, buildPath } from "../shell/places";
 import { Advice, Banner } from "../ui/Banner";
+import { CrashOutput } from "./CrashOutput";
 
 /** Says what is wrong with the app or in progress, and where to look next. */
 export function Attention() {
@@ -35,6 +36,7 @@ export function Attention() {
           }
         >
           {app.problem}
+          {isCrashing && <CrashOutput />}
         </Banner>
       )}
       {problems?.map(({ topic, subject, title, detail }) => (

@@ -33,8 +33,8 @@ export function OverviewPage() {
               title="Nothing runs yet"
               description={
                 <>
-                  Choose Deploy above, or <Link to="/client">set up the command line</Link> and push from your
-                  repository:
+                  Choose <strong>Deploy code</strong> above, or <Link to="/client">set up the command line</Link> and
+                  push from your repository:
                 </>
               }
             >

@@ -2,7 +2,6 @@ import { Hammer, Pencil, Rocket, RotateCw, Zap } from "lucide-react";
 import { useState } from "react";
 import { Link } from "react-router";
 
-import { POLL, useApi } from "../api/client";
 import type { AppSummary, TimelineEntry } from "../api/types";
 import { useApp } from "../app/useApp";
 import { appPath, buildPath } from "../shell/places";
@@ -10,36 +9,31 @@ import { Button } from "../ui/Button";
 import { Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
 import { Time } from "../ui/Time";
+import { FIRST_ROWS, type TimelineRow, useTimeline } from "./useTimeline";
 
 const ICONS = { release: Rocket, build: Hammer, crash: Zap, restart: RotateCw, change: Pencil };
 
 export function Timeline() {
-  const app = useApp();
-  const [count, setCount] = useState(10);
-  const timeline = useApi(
-    "get",
-    "/apps/{app}/timeline",
-    { params: { path: { app: app.id }, query: { count } } },
-    { ...POLL, placeholderData: (previous) => previous },
-  );
+  const [limit, setLimit] = useState(FIRST_ROWS);
+  const { query, rows, hasMore } = useTimeline(limit);
 
   return (
     <Section title="Timeline">
-      <Loaded query={timeline}>
-        {(entries) =>
-          entries.length === 0 ? (
+      <Loaded query={query}>
+        {() =>
+          rows.length === 0 ? (
             <p className="muted">Deploys, crashes and changes will appear here.</p>
           ) : (
             <ol className="timeline">
-              {entries.map((entry, index) => (
+              {rows.map((entry, index) => (
                 <Entry key={index} entry={entry} />
               ))}
             </ol>
           )
         }
       </Loaded>
-      {(timeline.isPlaceholderData || timeline.data?.length === count) && (
-        <Button variant="quiet" isPending={timeline.isPlaceholderData} onPress={() => setCount(count + 30)}>
+      {hasMore && (
+        <Button variant="quiet" onPress={() => setLimit(limit + 20)}>
           Show older entries
         </Button>
       )}
@@ -54,7 +48,7 @@ function detailsPath(app: AppSummary, { kind, object_id: id }: TimelineEntry): s
   return kind === "crash" ? appPath(app, `/logs?range=30d&job=${id}`) : undefined;
 }
 
-function Entry({ entry }: { entry: TimelineEntry }) {
+function Entry({ entry }: { entry: TimelineRow }) {
   const path = detailsPath(useApp(), entry);
   const Icon = ICONS[entry.kind];
 
@@ -74,6 +68,7 @@ function Entry({ entry }: { entry: TimelineEntry }) {
         )}
         <div className="hint">
           <Time value={entry.time} />
+          {entry.times > 1 && ` · ${entry.times} times`}
           {entry.author && ` · ${entry.author}`}
         </div>
       </div>

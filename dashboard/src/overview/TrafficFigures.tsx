@@ -57,7 +57,7 @@ export function TrafficFigures({ metrics, period }: { metrics: AppMetrics | unde
 /** Hints at the trend since the first measurement. The page Metrics has the numbers. */
 function Sparkline({ values = [], isError = false }: { values?: Values; isError?: boolean }) {
   // The last step is still in progress, and would look like a drop.
-  const measured = values.slice(0, -1).filter((value) => value !== null);
+  const measured = values.slice(values.findIndex(Boolean), -1).filter((value) => value !== null);
   const peak = Math.max(0, ...measured);
   if (measured.length < 3 || peak === 0) return null;
 

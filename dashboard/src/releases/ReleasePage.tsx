@@ -7,7 +7,7 @@ import { useApp } from "../app/useApp";
 import { BuildLog } from "../builds/BuildLog";
 import { describeSource, useBuilds } from "../builds/builds";
 import { Section } from "../ui/Page";
-import { Empty, Loaded } from "../ui/States";
+import { Empty, Loaded, Skeleton } from "../ui/States";
 import { Facts } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { Differences } from "./Differences";
@@ -16,15 +16,18 @@ import { RollbackAction } from "./RollbackAction";
 
 export function ReleasePage() {
   const history = useApi("get", "/apps/{app}/history", ofApp(useApp()));
-  return <Loaded query={history}>{(entries) => <ReleaseDetails entries={entries} />}</Loaded>;
+  return (
+    <Loaded query={history}>{(entries) => <ReleaseDetails entries={entries} isFetching={history.isFetching} />}</Loaded>
+  );
 }
 
-function ReleaseDetails({ entries }: { entries: HistoryEntry[] }) {
+function ReleaseDetails({ entries, isFetching }: { entries: HistoryEntry[]; isFetching: boolean }) {
   const app = useApp();
   const number = Number(useParams().number);
   const entry = entries.find((other) => other.number === number);
   const previous = entries.find((other) => other.number < number && ["replaced", "current"].includes(other.status));
   const build = useBuilds().data?.find(({ release }) => release === entry?.release);
+  if (!entry && isFetching) return <Skeleton />;
   if (!entry)
     return (
       <Empty icon={SearchX} title="Release not found">

@@ -1,6 +1,8 @@
 import { Info, TriangleAlert } from "lucide-react";
 import type { ReactNode } from "react";
 
+import { capitalize } from "../text/format";
+
 interface Props {
   tone: "busy" | "warning" | "error";
   title: string;
@@ -32,7 +34,8 @@ export function MissingHosts({ hosts }: { hosts: string[] }) {
   );
 }
 
-/** Shows advice from the API, in which backticks mark commands. */
+/** Shows advice from the API, and sets its commands apart. They stand in backticks, or at the end after "type". */
 export function Advice({ text }: { text: string }) {
-  return text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
+  const marked = capitalize(text).replace(/(type:? )(flynn[^,;`]*)$/i, "$1`$2`");
+  return marked.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
 }

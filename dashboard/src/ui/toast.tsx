@@ -20,7 +20,8 @@ function dismiss(shown: Toast) {
 /** Reports on an action, and returns a function that dismisses the report. Errors and progress stay until then. */
 export function toast(text: string, tone: Toast["tone"] = "success") {
   const added = { text, tone };
-  toasts.update((all) => [...all.filter((other) => other.text !== text), added].slice(-MAX_TOASTS));
+  const stays = (other: Toast) => other.text !== text && other.tone !== "success";
+  toasts.update((all) => [...all.filter(stays), added].slice(-MAX_TOASTS));
   if (tone === "success" || tone === "note") setTimeout(() => dismiss(added), VISIBLE_DURATION_MS);
   return () => dismiss(added);
 }

@@ -127,7 +127,7 @@ function DraftBar({ env, draft, onDone }: { env: Environment; draft: Draft; onDo
   return (
     <div className="draft-bar">
       <strong className="grow" role="status">
-        {isDeploying ? `Deploying ${summary}…` : `${summary} to deploy`}
+        {isDeploying ? `Deploying ${summary}…` : summary}
       </strong>
       {!isDeploying && (
         <Button variant="quiet" onPress={onDone}>
