@@ -19,6 +19,9 @@ export const { useQuery: useApi, queryOptions: apiQuery } = createQueryClient(ap
 export const POLL = { refetchInterval: 10_000 };
 export const POLL_SLOWLY = { refetchInterval: 60_000 };
 
+/** For lists that cover all apps. They are expensive, so moving between pages does not fetch them again. */
+export const POLL_ONLY = { ...POLL, staleTime: POLL.refetchInterval };
+
 /** Returns the parameters of a path below `/apps/{app}`. */
 export function ofApp(app: { id: string }) {
   return { params: { path: { app: app.id } } };

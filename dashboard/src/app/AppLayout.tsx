@@ -1,3 +1,4 @@
+import { usePrefetchInfiniteQuery, usePrefetchQuery } from "@tanstack/react-query";
 import { RotateCw } from "lucide-react";
 import { Link, NavLink, Outlet, useLocation, useParams } from "react-router";
 
@@ -9,13 +10,14 @@ import type { AppSummary } from "../api/types";
 import { AppAddress } from "../apps/AppAddress";
 import { HEALTH } from "../apps/health";
 import { DeployAction } from "../builds/DeployAction";
+import { historyQuery } from "../releases/history";
 import { APP_SETTINGS, APP_TABS, appPath } from "../shell/places";
 import { flynnApp } from "../text/command";
 import { Action } from "../ui/Action";
 import { Badge } from "../ui/Badge";
 import { PageHeading } from "../ui/Page";
 import { Loaded } from "../ui/States";
-import { redeploy } from "./deploy";
+import { currentReleaseQuery, redeploy } from "./deploy";
 import { AppContext } from "./useApp";
 
 /** The heading and the tabs around the pages of one app. */
@@ -55,10 +57,19 @@ export function AppLayout() {
         <AppContext key={app.id} value={app}>
           <Header app={app} />
           <Outlet />
+          {!summary.isPlaceholderData && <PrefetchTabs app={app} />}
         </AppContext>
       )}
     </Loaded>
   );
+}
+
+/** Loads the data of the other tabs, so that they open without waiting for the network. */
+function PrefetchTabs({ app }: { app: AppSummary }) {
+  usePrefetchInfiniteQuery(historyQuery(app));
+  usePrefetchQuery(currentReleaseQuery(app));
+  usePrefetchQuery(apiQuery("get", "/apps/{app}/attachments", ofApp(app)));
+  return null;
 }
 
 function Header({ app }: { app: AppSummary }) {

@@ -1,6 +1,6 @@
 // Creates and deploys releases in the same steps as the client.
 
-import { useQuery } from "@tanstack/react-query";
+import { queryOptions } from "@tanstack/react-query";
 
 import { api, bodyOf, ofApp } from "../api/client";
 import { isTemporary } from "../api/error";
@@ -15,8 +15,12 @@ async function currentRelease(app: AppSummary): Promise<Release> {
   return release ? bodyOf(api.GET("/apps/{app}/release", ofApp(app))) : { app_id: app.id };
 }
 
-export function useCurrentRelease(app: AppSummary) {
-  return useQuery({ queryKey: ["get", "/apps/{app}/release", ofApp(app)], queryFn: () => currentRelease(app) });
+export function currentReleaseQuery(app: AppSummary) {
+  return queryOptions({
+    queryKey: ["get", "/apps/{app}/release", ofApp(app)],
+    // An app that has a release keeps having one, which saves a request.
+    queryFn: () => (app.release ? bodyOf(api.GET("/apps/{app}/release", ofApp(app))) : currentRelease(app)),
+  });
 }
 
 /** Deploys a copy of the current release. Without a description, the controller describes the change. */

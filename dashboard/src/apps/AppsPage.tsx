@@ -1,7 +1,7 @@
 import { LayoutGrid, Plus, Rocket, SearchX } from "lucide-react";
 import { Link } from "react-router";
 
-import { POLL, useApi } from "../api/client";
+import { POLL_ONLY, useApi } from "../api/client";
 import { hasRole, whyNotInTeam } from "../api/permissions";
 import { useUser } from "../api/session";
 import type { AppSummary } from "../api/types";
@@ -18,7 +18,7 @@ import { Problems } from "./Problems";
 import "./apps.css";
 
 export function AppsPage() {
-  const apps = useApi("get", "/app-summaries", undefined, POLL);
+  const apps = useApi("get", "/app-summaries", undefined, POLL_ONLY);
   const reason = whyNotInTeam(useUser(), "developer");
 
   return (

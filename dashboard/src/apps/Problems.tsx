@@ -1,7 +1,7 @@
 import { useState } from "react";
 import { Link } from "react-router";
 
-import { POLL, useApi } from "../api/client";
+import { POLL_ONLY, useApi } from "../api/client";
 import { appPath } from "../shell/places";
 import { plural } from "../text/format";
 import { Advice, Banner } from "../ui/Banner";
@@ -12,7 +12,8 @@ const SHOWN_AT_FIRST = 2;
 /** The open problems that notifications report. */
 export function Problems() {
   // Every new cluster lacks a backup. The page Cluster says so, but a warning should not be the first thing to see.
-  const problems = useApi("get", "/problems", undefined, POLL).data?.filter(({ topic }) => topic !== "no-backup") ?? [];
+  const problems =
+    useApi("get", "/problems", undefined, POLL_ONLY).data?.filter(({ topic }) => topic !== "no-backup") ?? [];
   const [limit, setLimit] = useState(SHOWN_AT_FIRST);
   if (problems.length === 0) return null;
 

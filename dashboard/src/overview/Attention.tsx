@@ -1,6 +1,6 @@
 import { Link } from "react-router";
 
-import { POLL, useApi } from "../api/client";
+import { POLL_ONLY, useApi } from "../api/client";
 import { useApp } from "../app/useApp";
 import { describeSource, isActive, useBuilds } from "../builds/builds";
 import { appPath, buildPath } from "../shell/places";
@@ -14,7 +14,7 @@ export function Attention() {
   const isCrashing = app.health === "crashing";
 
   // The summary knows of crashes sooner than the list of problems does.
-  const problems = useApi("get", "/problems", undefined, POLL).data?.filter(
+  const problems = useApi("get", "/problems", undefined, POLL_ONLY).data?.filter(
     (problem) => problem.app === app.name && problem.topic !== "app-crashing",
   );
 

@@ -2,7 +2,6 @@ import { useInfiniteQuery } from "@tanstack/react-query";
 import { Rocket } from "lucide-react";
 import { Link } from "react-router";
 
-import { api, bodyOf, ofApp } from "../api/client";
 import { useApp } from "../app/useApp";
 import { BUILD_TONES, describeSource, useBuilds } from "../builds/builds";
 import { appPath, buildPath } from "../shell/places";
@@ -12,21 +11,14 @@ import { Section } from "../ui/Page";
 import { Empty, Loaded, LoadMore } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
+import { historyQuery } from "./history";
 import { ReleaseStatus } from "./ReleaseStatus";
 import { RollbackAction } from "./RollbackAction";
-
-const PAGE_SIZE = 15;
 
 export function ReleasesPage() {
   const app = useApp();
   const builds = useBuilds();
-  const history = useInfiniteQuery({
-    queryKey: ["get", "/apps/{app}/history", ofApp(app), "pages"],
-    queryFn: ({ pageParam: after }) =>
-      bodyOf(api.GET("/apps/{app}/history", { params: { path: { app: app.id }, query: { limit: PAGE_SIZE, after } } })),
-    initialPageParam: undefined as string | undefined,
-    getNextPageParam: (page) => page[PAGE_SIZE - 1]?.number.toString(),
-  });
+  const history = useInfiniteQuery(historyQuery(app));
 
   return (
     <>

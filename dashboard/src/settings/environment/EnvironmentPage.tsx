@@ -1,9 +1,10 @@
+import { useQuery } from "@tanstack/react-query";
 import { Braces, ClipboardPaste, Plus, SearchX } from "lucide-react";
 import { useState } from "react";
 
 import { whyNot } from "../../api/permissions";
 import type { Variable } from "../../api/types";
-import { redeploy, useCurrentRelease } from "../../app/deploy";
+import { currentReleaseQuery, redeploy } from "../../app/deploy";
 import { useApp } from "../../app/useApp";
 import { plural } from "../../text/format";
 import { Action } from "../../ui/Action";
@@ -22,7 +23,7 @@ import { VariableRow } from "./VariableRow";
 
 export function EnvironmentPage() {
   const app = useApp();
-  const release = useCurrentRelease(app);
+  const release = useQuery(currentReleaseQuery(app));
   const databaseVariables = useDatabaseVariables();
   const reason = whyNot(app, "deploy");
   const [search, setSearch] = useParameter("q");
