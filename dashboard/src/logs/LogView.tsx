@@ -81,7 +81,7 @@ function Lines({ label, lines, highlight }: { label: string; lines: Line[]; high
   }, [virtualizer]);
 
   const items = virtualizer.getVirtualItems();
-  const showsEnd = items.length === 0 || items.at(-1)?.index === lines.length - 1;
+  const showsEnd = (virtualizer.range?.endIndex ?? Infinity) >= lines.length - 2;
 
   return (
     <>
