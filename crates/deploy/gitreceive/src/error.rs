@@ -15,6 +15,8 @@ use crate::one_off_job::JobError;
 pub enum ReceiveError {
     #[error("there is no app {0:?}")]
     UnknownApp(String),
+    #[error("{0} is part of the cluster, and takes no pushed code: flynn-host update replaces its programs")]
+    Component(String),
     #[error(transparent)]
     Stack(#[from] UnknownStack),
     #[error("cannot {operation}")]

@@ -55,6 +55,10 @@ pub(crate) async fn run(
     out.note_commit(&request.revision, &request.message);
     let app = config.controller.app(&request.app).await.map_err(controller_error("find the app"))?;
     let app = app.ok_or_else(|| ReceiveError::UnknownApp(request.app.clone()))?;
+    if flynn_catalogue::Component::is_component(&app) {
+        return Err(ReceiveError::Component(app.name));
+    }
+
     let received = build_and_deploy(config, &app, request, out, cancelled).await;
     let mut text = out.transcript();
     if let Err(err) = &received {

@@ -57,7 +57,7 @@ fn parts_of_the_platform_stay(shell: &Repository<'_>) {
             "flynn -a controller route remove $(flynn -a controller route | grep -v dashboard | grep -o 'http/[0-9a-f-]*')",
             "needs its route",
         ),
-        ("git push https://git.demo.localhost/router.git main", "needs the process type app"),
+        ("git push https://git.demo.localhost/router.git main", "takes no pushed code"),
     ] {
         assert_contains(&shell.refused(line), &["is part of the cluster", rule]);
     }

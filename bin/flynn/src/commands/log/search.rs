@@ -1,4 +1,4 @@
-//! `flynn log --since` and `--grep`: prints page after page of a search on the hosts.
+//! `flynn log` with `--since` or `--grep`: prints page after page of a search on the hosts.
 
 use flynn_types::log_search::{LogLine, LogQuery};
 

@@ -14,7 +14,7 @@ use crate::progress_output::Output;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A silent build reports too, to show that it is alive and to learn whether it was cancelled.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Outlasts a failover of the controller's database.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
