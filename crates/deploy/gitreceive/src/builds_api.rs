@@ -75,9 +75,8 @@ async fn rebuild_and_deploy(
     let release = config.controller.app_release(&app.id).await.map_err(|err| describe(&err))?;
     let meta = release.map(|release| release.meta).unwrap_or_default();
     if let Some(source) = meta.get(release_meta::SOURCE) {
-        return Err(format!(
-            "the running code was not pushed: fetch and build it again with `flynn deploy`, followed by `{source}`"
-        ));
+        let command = format!("deploy {source}");
+        return Err(format!("the running code was not pushed: fetch and build it again with `flynn {command}`"));
     }
     let dir = tempfile::tempdir().map_err(|err| describe(&err))?;
     let request = match origin(&meta) {
