@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use clap::Args;
 use flynn_postgres::provider::{self, ProviderConfig};
 use flynn_postgres::{Account, Passwords, PeerConfig, Quotas, Settings};
+use flynn_sirenia::Membership;
 use tokio::net::TcpListener;
 
 use crate::component::{self, Component, var};
@@ -50,14 +51,20 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
     let config = PeerConfig {
         settings,
         quotas: Quotas::from_vars(&var)?,
-        service: service(),
-        singleton: var("SINGLETON").as_deref() == Some("true"),
-        discovery: discovery(&component)?,
-        instance: component.instance("tcp", SERVER_PORT)?,
-        version: crate::version().to_owned(),
-        linger: LINGER_TIMEOUT,
+        membership: membership(&component, service(), SERVER_PORT)?,
     };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)
+}
+
+pub(crate) fn membership(component: &Component, service: String, port: u16) -> anyhow::Result<Membership> {
+    Ok(Membership {
+        service,
+        singleton: var("SINGLETON").as_deref() == Some("true"),
+        discovery: discovery(component)?,
+        instance: component.instance("tcp", port)?,
+        version: crate::version().to_owned(),
+        linger: LINGER_TIMEOUT,
+    })
 }
 
 /// Serves the provider of databases.

@@ -28,6 +28,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod appliance;
 mod config;
 mod declare;
 pub mod driver;
@@ -37,10 +38,12 @@ mod machine;
 mod position;
 mod service;
 mod state;
+pub mod tenants;
 mod volume;
 
 use std::time::Duration;
 
+pub use appliance::{Appliance, ApplianceError, LocalServer, Membership};
 pub use declare::continue_alone;
 pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, Views};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};

@@ -34,6 +34,7 @@ impl IdKey {
         let key = match process_type {
             "postgres" => "POSTGRES_ID",
             "mariadb" => "MARIADB_ID",
+            "valkey" => "VALKEY_ID",
             "mongodb" => "MONGODB_ID",
             _ => return None,
         };

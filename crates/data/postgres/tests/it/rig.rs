@@ -111,12 +111,14 @@ impl Cluster {
         let config = PeerConfig {
             settings,
             quotas: self.quotas,
-            service: SERVICE.to_owned(),
-            singleton,
-            discovery: self.client.clone(),
-            instance: instance.clone(),
-            version: "v20261125.0".to_owned(),
-            linger: LINGER_TIMEOUT,
+            membership: flynn_sirenia::Membership {
+                service: SERVICE.to_owned(),
+                singleton,
+                discovery: self.client.clone(),
+                instance: instance.clone(),
+                version: "v20261125.0".to_owned(),
+                linger: LINGER_TIMEOUT,
+            },
         };
         let listener = TcpListener::bind((ip, 5433)).await.unwrap();
         let stop = CancellationToken::new();

@@ -90,5 +90,5 @@ async fn a_peer_that_was_removed_from_its_cluster_exits_after_a_timeout() {
     node.wait_until_writable().await;
     flynn_sirenia_client::Client::of(&node.instance).unwrap().stop().await.unwrap();
     assert_eq!(cluster.client.instances(SERVICE).await.unwrap(), []);
-    assert!(matches!(node.wait_until_failed().await, RunError::Left));
+    assert!(matches!(node.wait_until_failed().await, RunError::Appliance(flynn_sirenia::ApplianceError::Left)));
 }
