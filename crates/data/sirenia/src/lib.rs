@@ -36,9 +36,11 @@ mod event;
 mod health;
 mod machine;
 mod position;
+pub mod process;
 mod service;
 mod state;
 pub mod tenants;
+pub mod variables;
 mod volume;
 
 use std::time::Duration;

@@ -66,7 +66,7 @@ pub fn endpoints() -> Endpoints<Arc<dyn Tenants>> {
         .route(Method::PUT, "/tenants/{user}/{database}/dump", MANAGERS, load)
 }
 
-fn is_plain(text: &str) -> bool {
+pub(crate) fn is_plain(text: &str) -> bool {
     (1..=63).contains(&text.len())
         && !text.starts_with('-')
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))

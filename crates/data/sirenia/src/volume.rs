@@ -55,6 +55,11 @@ impl VolumeFiles {
         Ok(Self { directory: directory.to_owned(), id: PeerId(id), generation })
     }
 
+    /// Gives up the volume's identity, for a singleton that stores nothing. Its newest job is then the primary, on any volume.
+    pub fn interchangeable(self) -> Self {
+        Self { id: PeerId(uuid::Uuid::nil().to_string()), generation: 0, ..self }
+    }
+
     /// Returns the id of the volume's peer.
     pub fn id(&self) -> &PeerId {
         &self.id

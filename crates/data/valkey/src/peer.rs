@@ -1,0 +1,67 @@
+//! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
+
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use flynn_identity::Rule;
+use flynn_sirenia::process::ServerProcess;
+use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_types::sirenia::{IdKey, Tunables};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::database::Valkey;
+use crate::{Settings, ValkeyError};
+
+/// The instance metadata key that holds the peer's id.
+const ID_KEY: &str = "VALKEY_ID";
+
+/// Why a peer exited without being shut down.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error(transparent)]
+    Appliance(#[from] ApplianceError),
+    #[error(transparent)]
+    Database(#[from] ValkeyError),
+    #[error("the server exited unexpectedly with {0}: see its log")]
+    Crashed(ExitStatus),
+}
+
+/// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
+/// deregisters.
+pub async fn run(
+    settings: Settings,
+    mut membership: Membership,
+    listener: TcpListener,
+    shutdown: CancellationToken,
+) -> Result<(), RunError> {
+    let process = ServerProcess::lock(&settings.volume).await.map_err(ValkeyError::from)?;
+    let mut files = VolumeFiles::open(&settings.volume).await.map_err(ApplianceError::from)?;
+    if settings.cache {
+        membership.singleton = true;
+        files = files.interchangeable();
+    }
+    let key = IdKey(ID_KEY.to_owned());
+    let database = Arc::new(Valkey::new(settings, process, files.id().clone(), key.clone()).await?);
+
+    let has_data = database.has_data();
+    let server =
+        LocalServer::<u64> { database: database.clone(), files, has_data, key, default_tunables: Tunables::default() };
+    let appliance = Appliance::join(membership, server).await?;
+    let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
+
+    let monitor = async {
+        tokio::select! {
+            status = database.process.wait_until_crashed() => RunError::Crashed(status),
+            never = database.monitor() => match never {},
+        }
+    };
+    appliance.serve(listener, routes, shutdown, monitor).await
+}
+
+/// Returns the access rules of a peer's API.
+pub fn rules() -> Vec<Rule> {
+    let mut rules = api::rules::<u64>();
+    rules.extend(tenants::endpoints().into_rules());
+    rules
+}

@@ -1,0 +1,62 @@
+use flynn_test_appliance::{ADMIN_PASSWORD, Writers, scenarios, wait_until};
+use flynn_valkey::{Connection, PORT};
+
+use crate::{App, Cluster};
+
+#[tokio::test]
+async fn scaling_out_and_switching_over_lose_nothing() {
+    scenarios::planned_changes::<App>().await;
+}
+
+#[tokio::test]
+async fn confirmed_writes_survive_kills() {
+    scenarios::kills::<App>().await;
+}
+
+#[tokio::test]
+async fn confirmed_writes_survive_freezes() {
+    scenarios::freezes::<App>().await;
+}
+
+#[tokio::test]
+async fn a_restarted_sync_takes_over_from_a_primary_that_stays_away() {
+    let (mut cluster, roles) = Cluster::of_three().await;
+    let writers = Writers::start(&cluster, true).await;
+
+    cluster.kill(&[1, 2, 3]).await;
+    cluster.start(roles.sync);
+    cluster.start(roles.last);
+
+    writers.wait_until_written().await;
+    cluster.start(4);
+    writers.verify(&cluster).await;
+}
+
+#[tokio::test]
+async fn writes_stop_while_the_sync_is_behind() {
+    let (cluster, roles) = Cluster::of_three().await;
+    let mut app = App::of(&cluster, roles.primary).await;
+    let mut stray = App::of(&cluster, roles.last).await;
+
+    // A paused replica applies nothing, but still sends heartbeats.
+    let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+    sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
+    let refusal = wait_until("writes stop", async || app.call("INCR n").await.err()).await;
+    assert!(refusal.contains("NOREPLICAS"), "{refusal}");
+    wait_until("the peer says why", async || cluster.log(roles.primary).find("the sync is behind")).await;
+
+    sync.call(&["CLIENT", "UNPAUSE"]).await.unwrap();
+    wait_until("writes continue", async || app.call("INCR n").await.ok()).await;
+    wait_until("the standby disconnects its client", async || stray.call("PING").await.err()).await;
+}
+
+#[tokio::test]
+async fn a_volume_that_lost_its_data_does_not_start_empty() {
+    let mut cluster = Cluster::of_one(&[]).await;
+    cluster.stop(1).await;
+    std::fs::remove_dir_all(cluster.volume(1).join("db")).unwrap();
+
+    cluster.start(1);
+
+    wait_until("the peer refuses", async || cluster.log(1).find("DataLost")).await;
+}

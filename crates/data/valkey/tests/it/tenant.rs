@@ -1,0 +1,128 @@
+use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD};
+use flynn_types::database::ReachedLimit;
+
+use crate::{App, Cluster};
+
+const TENANT: &str = "default/0";
+
+/// Runs a program of the image with the options that `flynn redis` passes.
+async fn tool(cluster: &Cluster, program: &str, rest: &str) -> Result<String, String> {
+    cluster.shell(&format!("{program} -h db.discoverd -a {APP_PASSWORD} {rest}")).await
+}
+
+#[tokio::test]
+async fn a_restored_dump_reaches_the_disk_of_the_sync() {
+    let (mut cluster, roles) = Cluster::of_three().await;
+    let mut app = App::of(&cluster, roles.primary).await;
+    for command in ["SET a 1 EXAT 4000000000", "XADD s 1-1 f v", "XGROUP CREATE s g 0", "SELECT 7", "RPUSH l x y"] {
+        app.call(command).await.unwrap();
+    }
+    let library = "#!lua name=l\nredis.register_function('f', function() return 5 end)";
+    app.0.call(&["FUNCTION", "LOAD", library]).await.unwrap();
+    assert_eq!(tool(&cluster, "/bin/dump-flynn-redis", ">dump").await.unwrap(), "");
+    tool(&cluster, "redis-cli", "-e MSET a 2 later 3").await.unwrap();
+
+    assert_eq!(tool(&cluster, "/bin/restore-flynn-redis", "<dump").await.unwrap(), "");
+
+    cluster.kill(&[1, 2, 3]).await;
+    cluster.start(roles.sync);
+    cluster.start(roles.last);
+    cluster.wait_until_writable(roles.sync).await;
+    let mut app = App::of(&cluster, roles.sync).await;
+    for (command, expected) in [
+        ("MGET a later", "1"),
+        ("EXPIRETIME a", "4000000000"),
+        ("XREADGROUP GROUP g c STREAMS s >", "s\n1-1\nf\nv"),
+        ("FCALL f 0", "5"),
+        ("SELECT 7", "OK"),
+        ("LRANGE l 0 -1", "x\ny"),
+    ] {
+        assert_eq!(app.call(command).await.unwrap(), expected, "{command}");
+    }
+}
+
+#[tokio::test]
+async fn a_dump_that_cannot_be_loaded_changes_nothing() {
+    let mut cluster = Cluster::of_one(&[]).await;
+    let mut app = App::of(&cluster, 1).await;
+    app.call("SET a original").await.unwrap();
+    cluster.tenants("GET", "default/0/dump", "-o dump").await.unwrap();
+    app.call("SETRANGE large 30000000 x").await.unwrap();
+    cluster.tenants("GET", "default/0/dump", "-o large").await.unwrap();
+
+    cluster.tenants("DELETE", TENANT, "").await.unwrap();
+    cluster.stop(1).await;
+    cluster.start_with(1, &[("SERVER_MEMORY", "32MB")]);
+    cluster.wait_until_writable(1).await;
+    let mut app = App::of(&cluster, 1).await;
+    assert_eq!(app.call("SETNX a changed").await.unwrap(), "1");
+
+    for (input, reason) in [
+        ("true", "not an RDB dump"),
+        ("head -c -12 dump", "damaged"),
+        ("sed s/original/origimal/ dump", "damaged"),
+        ("sed 1s/REDIS0011/REDIS0012/ dump", "too new"),
+        ("cat large", "more than the server's 16 MB"),
+    ] {
+        let message =
+            cluster.tenants("PUT", "default/0/dump", &format!("--data-binary @<({input})")).await.unwrap_err();
+        assert!(message.contains(reason), "{input}: {message}");
+        assert_eq!(app.call("GET a").await.unwrap(), "changed");
+    }
+    cluster.tenants("PUT", "default/0/dump", "-T dump").await.unwrap();
+    assert_eq!(app.call("GET a").await.unwrap(), "original");
+    cluster.shell("dump-flynn-redis -h db.discoverd -a wrong").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn an_app_cannot_administer_its_server() {
+    let cluster = Cluster::of_one(&[]).await;
+    cluster.tenants("PUT", TENANT, "").await.unwrap();
+    let mut app = App::of(&cluster, 1).await;
+
+    let migrate = format!("MIGRATE {} 6379 a 0 1", cluster.ip(1));
+    let commands = "REPLICAOF NO ONE,CONFIG GET *,CONFIG SET appendonly no,SHUTDOWN,DEBUG SLEEP 0,MODULE LIST,ACL LIST,\
+        REPLCONF ACK 1,PSYNC ? -1,FAILOVER,CLIENT PAUSE 1,CLIENT KILL TYPE replica";
+    for command in commands.split(',').chain([migrate.as_str()]) {
+        let refusal = app.call(command).await.unwrap_err();
+        assert!(refusal.contains("NOPERM") || refusal.contains("not allowed"), "{refusal}");
+    }
+    for command in ["INFO everything", "EVAL return(1) 0", "CLIENT LIST", "CLIENT SETNAME a", "SLOWLOG GET", "FLUSHDB"]
+    {
+        assert!(!app.call(command).await.unwrap().contains(ADMIN_PASSWORD), "{command}");
+    }
+}
+
+/// Writes 30 MB, and returns the first error.
+async fn fill(app: &mut App) -> Result<(), String> {
+    for number in 0..300 {
+        app.call(&format!("SETRANGE {number} 100000 x")).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_full_server_refuses_writes_and_keeps_its_keys() {
+    let cluster = Cluster::of_one(&[("SERVER_MEMORY", "32MB")]).await;
+    let mut app = App::of(&cluster, 1).await;
+
+    assert!(fill(&mut app).await.unwrap_err().contains("OOM"));
+
+    assert_eq!(cluster.usage(TENANT).await.reached_limits, [ReachedLimit::Size]);
+    assert_eq!(app.call("DEL 0").await.unwrap(), "1");
+}
+
+#[tokio::test]
+async fn a_cache_evicts_and_restarts_empty_on_any_volume() {
+    let vars = [("CACHE", "true"), ("SERVER_MEMORY", "32MB")];
+    let mut cluster = Cluster::of_one(&vars).await;
+    fill(&mut App::of(&cluster, 1).await).await.unwrap();
+    tool(&cluster, "dump-flynn-redis", ">dump").await.unwrap();
+
+    for volume in [1, 2] {
+        cluster.kill(&[1]).await;
+        cluster.start_with(volume, &vars);
+        cluster.wait_until_writable(volume).await;
+        assert_eq!(App::of(&cluster, volume).await.call("DBSIZE").await.unwrap(), "0");
+    }
+}

@@ -1,0 +1,82 @@
+//! Faults during writes. `FLYNN_TEST_REPEAT` sets the number of rounds.
+
+use std::io::Write as _;
+use std::time::Instant;
+
+use crate::{Cluster, Engine, Writers};
+
+fn rounds() -> u32 {
+    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Stop,
+    Kill,
+    Freeze,
+}
+
+/// Applies a fault to the primary and then to the sync. Writes must continue without the peer, which then rejoins.
+async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers: &Writers, fault: Fault) {
+    for role in ["primary", "sync"] {
+        let roles = cluster.wait_until_whole().await;
+        let peer = if role == "primary" { roles.primary } else { roles.sync };
+        writers.wait_until_written().await;
+
+        let start = Instant::now();
+        match fault {
+            Fault::Stop => cluster.stop(peer).await,
+            Fault::Kill => cluster.kill(&[peer]).await,
+            Fault::Freeze => {
+                cluster.freeze(peer);
+                cluster.expire(peer).await;
+            }
+        }
+        writers.wait_until_written().await;
+        let _ =
+            writeln!(std::io::stderr(), "{fault:?} of the {role}, peer {peer}: writes after {:.2?}", start.elapsed());
+
+        match fault {
+            Fault::Stop | Fault::Kill => cluster.start(peer),
+            Fault::Freeze => cluster.thaw(peer),
+        }
+    }
+}
+
+/// Scales a singleton out, and then stops peers in order. Even writes that are not durable must survive.
+pub async fn planned_changes<E: Engine>() {
+    let mut cluster = Cluster::<E>::of_one(&[]).await;
+    let writers = Writers::start(&cluster, false).await;
+    cluster.stop(1).await;
+    for peer in 1..=3 {
+        cluster.start(peer);
+    }
+    for _ in 0..rounds() {
+        interrupt_primary_and_sync(&mut cluster, &writers, Fault::Stop).await;
+    }
+    writers.verify(&cluster).await;
+}
+
+/// Kills single peers, and then all at once.
+pub async fn kills<E: Engine>() {
+    let (mut cluster, _) = Cluster::<E>::of_three().await;
+    let writers = Writers::start(&cluster, true).await;
+    for _ in 0..rounds() {
+        interrupt_primary_and_sync(&mut cluster, &writers, Fault::Kill).await;
+        cluster.wait_until_whole().await;
+        cluster.kill(&[1, 2, 3]).await;
+        for peer in 1..=3 {
+            cluster.start(peer);
+        }
+    }
+    writers.verify(&cluster).await;
+}
+
+pub async fn freezes<E: Engine>() {
+    let (mut cluster, _) = Cluster::<E>::of_three().await;
+    let writers = Writers::start(&cluster, true).await;
+    for _ in 0..rounds() {
+        interrupt_primary_and_sync(&mut cluster, &writers, Fault::Freeze).await;
+    }
+    writers.verify(&cluster).await;
+}
