@@ -109,9 +109,13 @@ async fn set_limits(
     usage(engine, tenant).await
 }
 
-/// A dump that fails breaks the connection, so that nobody takes a part for the whole.
 async fn dump(State(engine): Engine, tenant: Tenant) -> Result<Body, Failure> {
-    let mut child = spawn(engine.dump_command(&tenant).await?.stdin(Stdio::null()).stdout(Stdio::piped()))?;
+    stream_output(engine.dump_command(&tenant).await?)
+}
+
+/// Returns a program's output. A program that fails breaks the connection, so that nobody takes a part for the whole.
+pub fn stream_output(mut command: Command) -> Result<Body, Failure> {
+    let mut child = spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()))?;
     let output = ReaderStream::with_capacity(child.stdout.take().expect("it is piped"), 64 << 10);
 
     let outcome = AbortOnDropHandle::new(tokio::spawn(wait_for_success(child)));

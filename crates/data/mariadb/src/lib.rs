@@ -1,0 +1,35 @@
+//! MariaDB as an appliance: a MySQL server that many apps share. [`run`] runs a peer with its HTTP API.
+//!
+//! A primary acknowledges a commit when the sync has it in its relay log, on disk. The exception is a commit that a client
+//! cancels while it waits for the sync: MariaDB reports success for it, and for the commits that were grouped with it.
+//!
+//! **Invariant:** a server starts read-only. It opens only with semi-synchronous replication on, unless it is a singleton.
+//! **Invariant:** a commit that waits for the sync ends with the sync's answer or with SIGKILL. Turning semi-synchronous
+//! replication off, or interrupting the wait, would acknowledge it.
+//! **Invariant:** a sync applies its relay log before it takes over or reconnects. MariaDB itself would delete the log.
+//! **Invariant:** only a peer's downstream can acknowledge its commits: each link has a user that is named after both ends.
+
+#![forbid(unsafe_code)]
+
+mod copy;
+mod database;
+mod error;
+mod limits;
+mod peer;
+mod primary;
+mod relay_log;
+mod server;
+mod settings;
+mod sql;
+mod standby;
+mod tenants;
+
+pub use error::MariaDbError;
+pub use peer::{RunError, rules, run};
+pub use settings::Settings;
+
+/// The server's port. The peer's API is on the next one.
+pub const PORT: u16 = 3306;
+
+/// The generation in the table `flynn.generation`, and the sequence number of the last global transaction id (GTID).
+type Position = flynn_sirenia::GenerationOffset<u64>;

@@ -1,0 +1,79 @@
+//! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
+
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use flynn_identity::Rule;
+use flynn_sirenia::process::ServerProcess;
+use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_types::sirenia::{IdKey, Tunables};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use crate::database::MariaDb;
+use crate::{MariaDbError, Position, Settings, copy};
+
+/// The instance metadata key that holds the peer's id.
+const ID_KEY: &str = "MARIADB_ID";
+
+/// Why a peer exited without being shut down.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error(transparent)]
+    Appliance(#[from] ApplianceError),
+    #[error(transparent)]
+    Database(#[from] MariaDbError),
+    #[error("the server exited unexpectedly with {0}: see its log")]
+    Crashed(ExitStatus),
+}
+
+/// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
+/// deregisters.
+pub async fn run(
+    settings: Settings,
+    membership: Membership,
+    listener: TcpListener,
+    shutdown: CancellationToken,
+) -> Result<(), RunError> {
+    let process = ServerProcess::lock(&settings.volume).await.map_err(MariaDbError::from)?;
+    let files = VolumeFiles::open(&settings.volume).await.map_err(ApplianceError::from)?;
+    let key = IdKey(ID_KEY.to_owned());
+    let database = Arc::new(MariaDb {
+        settings,
+        id: files.id().clone(),
+        key: key.clone(),
+        host_name: format!("leader.{}.discoverd", membership.service),
+        process,
+        changing: Default::default(),
+        mode: Default::default(),
+        limit_history: Default::default(),
+    });
+
+    let has_data = database.has_data();
+    let server = LocalServer::<Position> {
+        database: database.clone(),
+        files,
+        has_data,
+        key,
+        default_tunables: Tunables::default(),
+    };
+    let appliance = Appliance::join(membership, server).await?;
+    let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
+    let routes = routes.merge(copy::endpoints().into_routes(database.clone(), appliance.identities()));
+
+    let monitor = async {
+        tokio::select! {
+            status = database.process.wait_until_crashed() => RunError::Crashed(status),
+            never = database.monitor() => match never {},
+        }
+    };
+    appliance.serve(listener, routes, shutdown, monitor).await
+}
+
+/// Returns the access rules of a peer's API.
+pub fn rules() -> Vec<Rule> {
+    let mut rules = api::rules::<Position>();
+    rules.extend(tenants::endpoints().into_rules());
+    rules.extend(copy::endpoints().into_rules());
+    rules
+}

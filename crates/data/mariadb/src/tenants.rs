@@ -1,0 +1,120 @@
+//! Creates, removes, dumps and loads the databases of apps. The replicated table `flynn.tenants` lists them.
+
+use async_trait::async_trait;
+use flynn_sirenia::process::User;
+use flynn_sirenia::tenants::{Tenant, Tenants};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::error::ApiError;
+use flynn_types::secret::Secret;
+use tokio::process::Command;
+
+use crate::database::MariaDb;
+use crate::limits::{Account, GROWTH_RIGHTS};
+use crate::settings::SOCKET_FILE;
+use crate::sql::Sql;
+
+/// The rights that a tenant has even when it is too large. `EVENT` is missing because events stop at a failover.
+const BASIC_RIGHTS: &str = "SELECT, DELETE, DELETE HISTORY, DROP, ALTER, REFERENCES, LOCK TABLES, CREATE TEMPORARY TABLES, \
+    CREATE VIEW, SHOW VIEW, TRIGGER, CREATE ROUTINE, ALTER ROUTINE, SHOW CREATE ROUTINE, EXECUTE";
+
+impl MariaDb {
+    /// Connects, and returns the tenant's account if it has one.
+    async fn find(&self, tenant: &Tenant) -> Result<(Sql, Option<Account>), ApiError> {
+        // This excludes the server's own names, and `_`, which is a wildcard in grants.
+        for name in [&tenant.user, &tenant.database] {
+            if name.len() != 32 || !name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+                return Err(ApiError::validation(
+                    "",
+                    "the names of the user and of the database must be 32 hex digits",
+                ));
+            }
+        }
+
+        let mut sql = self.sql_if_writable().await?;
+        let condition = format!("t.user = '{}' OR t.db = '{}'", tenant.user, tenant.database);
+        let account = Account::select(&mut sql, &condition).await?.pop();
+        if account.as_ref().is_some_and(|account| account.tenant != *tenant) {
+            return Err(ApiError::conflict("the user or the database belongs to another tenant"));
+        }
+        Ok((sql, account))
+    }
+
+    async fn require(&self, tenant: &Tenant) -> Result<(Sql, Account), ApiError> {
+        match self.find(tenant).await? {
+            (sql, Some(account)) => Ok((sql, account)),
+            _ => Err(ApiError::object_not_found(format!("there is no database {}", tenant.database))),
+        }
+    }
+}
+
+#[async_trait]
+impl Tenants for MariaDb {
+    async fn ensure(&self, tenant: &Tenant, password: &Secret) -> Result<(), ApiError> {
+        let (mut sql, account) = self.find(tenant).await?;
+        let Tenant { user, database } = tenant;
+        let password = password.expose();
+        let has_other_password = format!(
+            "SELECT COUNT(*) FROM mysql.user WHERE user = '{user}' AND authentication_string != PASSWORD('{password}')"
+        );
+        let is_new_password = sql.is_true(&has_other_password).await?;
+
+        sql.execute(&format!(
+            "CREATE DATABASE IF NOT EXISTS `{database}`; \
+             GRANT {BASIC_RIGHTS} ON `{database}`.* TO '{user}' IDENTIFIED BY '{password}'"
+        ))
+        .await?;
+        if is_new_password {
+            sql.disconnect(user).await?;
+        }
+
+        if account.is_none() {
+            let connections = self.connection_limit(DatabaseLimits::default());
+            sql.execute(&format!(
+                "GRANT {GROWTH_RIGHTS} ON `{database}`.* TO '{user}' WITH MAX_USER_CONNECTIONS {connections}; \
+                 INSERT IGNORE INTO flynn.tenants VALUES ('{user}', '{database}', '{{}}')"
+            ))
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, tenant: &Tenant) -> Result<(), ApiError> {
+        let (mut sql, _) = self.find(tenant).await?;
+        let Tenant { user, database } = tenant;
+
+        sql.execute(&format!("DELETE FROM flynn.tenants WHERE user = '{user}'; DROP USER IF EXISTS '{user}'")).await?;
+        sql.disconnect(user).await?;
+        Ok(sql.execute(&format!("DROP DATABASE IF EXISTS `{database}`")).await?)
+    }
+
+    async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
+        let (_, account) = self.require(tenant).await?;
+        Ok(self.measure(&account).await?)
+    }
+
+    async fn set_limits(&self, tenant: &Tenant, limits: DatabaseLimits) -> Result<(), ApiError> {
+        let (mut sql, _) = self.require(tenant).await?;
+        let limits = serde_json::to_string(&limits).expect("limits are numbers");
+        sql.execute(&format!("UPDATE flynn.tenants SET limits = '{limits}' WHERE user = '{}'", tenant.user)).await?;
+        Ok(self.enforce_limits().await?)
+    }
+
+    /// The image's `my.cnf` has the options, which `flynn mysql dump` needs too.
+    async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
+        self.require(tenant).await?;
+        let mut command = User::SERVER.command("mariadb-dump");
+        command.arg(self.settings.path_option("socket", SOCKET_FILE));
+        command.args(["--skip-ssl", "--user=dumper", &tenant.database]);
+        Ok(command)
+    }
+
+    /// The image's `mysql` removes definers. The options keep a dump from running programs and reading files.
+    async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
+        self.require(tenant).await?;
+        let mut command = User::TOOLS.command("mysql");
+        command.args(["--sandbox", "--binary-mode", "--local-infile=0", "--skip-ssl", "--skip-print-query-on-error"]);
+        command.args(["-h", &self.settings.local_ip().to_string(), "-u", &tenant.user, "-D", &tenant.database]);
+        command.env("MYSQL_PWD", password.expose());
+        Ok(command)
+    }
+}
