@@ -1,10 +1,11 @@
 //! MariaDB as an appliance: a MySQL server that many apps share. [`run`] runs a peer with its HTTP API.
 //!
-//! A primary acknowledges a commit when the sync has it in its relay log, on disk. The exception is a commit that a client
-//! cancels while it waits for the sync: MariaDB reports success for it, and for the commits that were grouped with it.
+//! A primary acknowledges a commit when the sync has it in its relay log, on disk. The exception is a `KILL` of a
+//! session that waits for the sync: MariaDB then reports success for the commits of its group, those of other apps included.
+//! They are lost only if the primary fails before the sync has them.
 //!
 //! **Invariant:** a server starts read-only. It opens only with semi-synchronous replication on, unless it is a singleton.
-//! **Invariant:** a commit that waits for the sync ends with the sync's answer or with SIGKILL. Turning semi-synchronous
+//! **Invariant:** a fence or a stop ends a commit that waits for the sync only with SIGKILL. Turning semi-synchronous
 //! replication off, or interrupting the wait, would acknowledge it.
 //! **Invariant:** a sync applies its relay log before it takes over or reconnects. MariaDB itself would delete the log.
 //! **Invariant:** only a peer's downstream can acknowledge its commits: each link has a user that is named after both ends.

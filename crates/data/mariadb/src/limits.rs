@@ -169,10 +169,16 @@ async fn set_growth_rights(sql: &mut Sql, tenant: &Tenant, may_grow: bool) -> Re
 }
 
 async fn cancel_largest_query(sql: &mut Sql, user: &str) -> Result<()> {
-    warn!(user, "the temporary files of a user are too large: closing the connection that has most");
+    // Interrupting a commit would acknowledge the others of its group without the sync.
     let largest = format!(
-        "SELECT id FROM information_schema.processlist WHERE user = '{user}' ORDER BY tmp_space_used DESC LIMIT 1"
+        "SELECT id FROM information_schema.processlist
+         WHERE user = '{user}' AND tmp_space_used > 0 AND IFNULL(state, '') NOT RLIKE '(?i)commit|semi-sync|binlog'
+         ORDER BY tmp_space_used DESC LIMIT 1"
     );
     let id = sql.number(&largest).await?;
-    sql.execute(&format!("KILL CONNECTION {id}")).await
+    if id > 0 {
+        warn!(user, "the temporary files of a user are too large: closing the connection that has most");
+        sql.execute(&format!("KILL CONNECTION {id}")).await?;
+    }
+    Ok(())
 }
