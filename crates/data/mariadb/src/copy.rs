@@ -94,7 +94,22 @@ impl MariaDb {
             .arg(self.settings.path_option("target-dir", NEW_DATA_DIR));
         check_output("prepare the copy", prepare.output().await)?;
         std::fs::metadata(self.settings.path(NEW_DATA_DIR).join(POSITION_FILE))?; // a copy is useless without its position
-        Ok(())
+
+        // A standby prepares transactions that wait for earlier ones. They come after the copy's position, and the server
+        // refuses to start with them.
+        let mut recover = User::SERVER.command("mariadbd");
+        recover.args([
+            "--no-defaults",
+            "--bootstrap",
+            "--tc-heuristic-recover=ROLLBACK",
+            "--innodb-buffer-pool-size=32M",
+        ]);
+        recover.arg(self.settings.path_option("datadir", NEW_DATA_DIR));
+        match recover.output().await {
+            // The exit status is 1 after a success too.
+            Ok(output) if String::from_utf8_lossy(&output.stderr).contains("Please restart without") => Ok(()),
+            output => check_output("roll back the copy's unfinished transactions", output),
+        }
     }
 
     /// A copy has no binary log. At its first start, this makes a new log begin where the copy ends.

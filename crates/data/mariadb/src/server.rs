@@ -105,6 +105,10 @@ impl MariaDb {
         while self.process.is_starting() {
             if let Ok(mut sql) = self.sql().await {
                 self.adopt_position_of_copy(&mut sql).await?;
+
+                // A copy gets its position from `gtid_current_pos`, which ignores what earlier server ids have written.
+                let gtid = sql.last_gtid().await?;
+                sql.execute(&format!("SET GLOBAL gtid_slave_pos = '{gtid}'")).await?;
                 self.process.mark_ready();
                 return Ok(sql);
             }

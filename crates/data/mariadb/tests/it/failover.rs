@@ -115,4 +115,25 @@ async fn a_sync_that_cannot_apply_a_commit_takes_a_copy() {
 
     wait_until("the table is back", async || Session::connect(cluster.ip(roles.sync)).await?.read().await).await;
     writers.verify(&cluster).await;
+    assert_eq!(cluster.log(roles.sync).matches("starting from a copy").count(), 2, "one further copy is enough");
+}
+
+#[tokio::test]
+async fn a_copy_of_a_standby_with_a_prepared_transaction_catches_up() {
+    let (mut cluster, roles) = Cluster::of_three().await;
+    cluster.kill(&[roles.last]).await;
+    let mut sync = Session::root(&cluster, roles.sync).await;
+    wait_until("the first row is locked", async || sync.query("BEGIN; INSERT INTO numbers VALUES (1)").await.ok())
+        .await;
+    let mut app = Session::connect(cluster.ip(roles.primary)).await.unwrap();
+    assert!(app.write(1, true).await && app.write(2, true).await);
+    let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for prior transaction%'";
+    wait_until("the second row is prepared", async || sync.query(waiting).await.ok().filter(|id| !id.is_empty())).await;
+
+    cluster.start(4);
+    wait_until("the copy starts", async || cluster.log(4).find("starting from a copy")).await;
+    sync.query("ROLLBACK").await.unwrap();
+
+    let mut copy = Session::root(&cluster, 4).await;
+    wait_until("the copy has both rows", async || copy.read().await.filter(|rows| rows.len() == 2)).await;
 }
