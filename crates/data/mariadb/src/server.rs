@@ -13,7 +13,7 @@ use crate::database::{MariaDb, POLL_INTERVAL};
 use crate::error::{MariaDbError, Result};
 use crate::settings::{
     BINARY_LOG_DIR, CERTIFICATE_FILE, CONFIGURATION_FILE, DATA_DIR, DATABASE_DIR, KEY_FILE, NEW_DATA_DIR,
-    NEW_DATABASE_DIR, OLD_DATABASE_DIR, RELAY_LOG_DIR, RUN_DIR, SOCKET_FILE, USED_FILE,
+    NEW_DATABASE_DIR, OLD_DATABASE_DIR, RELAY_LOG_DIR, RUN_DIR, SOCKET_FILE, TRASH_DIR, USED_FILE,
 };
 use crate::sql::Sql;
 
@@ -67,9 +67,22 @@ impl MariaDb {
         self.install_new_database().await
     }
 
+    /// Removes a directory. It is moved first, because a cancelled removal goes on and would hit its successor.
+    pub(crate) async fn discard(&self, name: &str) -> io::Result<()> {
+        let (dir, trash) = (self.settings.path(name), self.settings.path(TRASH_DIR));
+        std::fs::create_dir_all(&trash)?;
+        if dir.exists() {
+            std::fs::rename(dir, trash.join(rand::random::<u64>().to_string()))?;
+        }
+        for entry in std::fs::read_dir(trash)? {
+            remove_dir(&entry?.path()).await?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn clear_new_database(&self) -> io::Result<()> {
-        remove_dir(&self.settings.path(OLD_DATABASE_DIR)).await?;
-        remove_dir(&self.settings.path(NEW_DATABASE_DIR)).await?;
+        self.discard(OLD_DATABASE_DIR).await?;
+        self.discard(NEW_DATABASE_DIR).await?;
         User::SERVER.create_dir(&self.settings.path(NEW_DATABASE_DIR))?;
         User::SERVER.create_dir(&self.settings.path(NEW_DATA_DIR))
     }
@@ -86,7 +99,7 @@ impl MariaDb {
         }
         std::fs::rename(&new, &current)?;
         AtomicFile::new(&self.settings.path(USED_FILE)).write("")?; // also syncs the renames
-        Ok(remove_dir(&old).await?)
+        Ok(self.discard(OLD_DATABASE_DIR).await?)
     }
 
     pub(crate) async fn start(&self) -> Result<Sql> {
@@ -119,7 +132,7 @@ impl MariaDb {
 
     async fn spawn(&self, options: &[&str]) -> Result<()> {
         let settings = &self.settings;
-        remove_dir(&settings.path(RUN_DIR)).await?;
+        self.discard(RUN_DIR).await?;
         for dir in [RUN_DIR, BINARY_LOG_DIR, RELAY_LOG_DIR] {
             User::SERVER.create_dir(&settings.path(dir))?;
         }

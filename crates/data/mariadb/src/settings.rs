@@ -21,6 +21,7 @@ pub(crate) const RELAY_LOG_DIR: &str = "db/relay";
 pub(crate) const NEW_DATABASE_DIR: &str = "new";
 pub(crate) const NEW_DATA_DIR: &str = "new/data";
 pub(crate) const OLD_DATABASE_DIR: &str = "old";
+pub(crate) const TRASH_DIR: &str = "trash";
 /// Exists once the volume has had a database.
 pub(crate) const USED_FILE: &str = "had_database";
 /// Emptied before each start.

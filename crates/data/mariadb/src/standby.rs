@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use flynn_sirenia::process::remove_dir;
 use flynn_types::sirenia::{Config, PeerId, Role};
 use sqlx_mysql::MySqlConnectOptions;
 use tracing::{info, warn};
@@ -56,7 +55,7 @@ impl MariaDb {
 
     /// Spares a deposed primary a full copy. Only an async may do this, because it has vouched for no commit.
     async fn start_without_unfinished_commits(&self) -> Result<()> {
-        remove_dir(&self.settings.path(RELAY_LOG_DIR)).await?;
+        self.discard(RELAY_LOG_DIR).await?;
         match self.start_with(&["--init-rpl-role=SLAVE"]).await {
             // The server refuses if a schema change follows these commits. An ordinary start keeps them.
             Ok(_) | Err(MariaDbError::Exited) => Ok(()),
