@@ -191,13 +191,20 @@ impl Builder {
         }
         if let Some(packages) = &recipe.registry {
             let debian = self.packages(cache, packages.debian.iter(), context)?;
+            let recipes_dir = &self.config.recipes_dir;
+            let mut files = BTreeMap::new();
+            for (path, source) in &packages.npm_projects {
+                let [manifest, lock] =
+                    registry::NPM_PROJECT_FILES.map(|name| read(recipes_dir.join(source).join(name)));
+                files.insert(path.as_str(), hash(&[manifest?, lock?].concat()));
+            }
+
             // A published version's content never changes.
-            let inputs =
-                Inputs { format: FORMAT, recipe, tool: &tool, packages: &versions(&debian), files: BTreeMap::new() };
+            let inputs = Inputs { format: FORMAT, recipe, tool: &tool, packages: &versions(&debian), files };
             return cached_or_built(cache, &inputs.hash(), context, |out| {
                 context.step("fetching packages");
                 let debian: Vec<_> = debian.into_values().collect();
-                Ok(registry::build(packages, &debian, &cache.work_dir(), out)?)
+                Ok(registry::build(packages, &debian, recipes_dir, &cache.work_dir(), out)?)
             });
         }
         self.assemble_layer(cache, recipe, &tool, context)

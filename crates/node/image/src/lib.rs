@@ -1,8 +1,8 @@
 //! Builds images: declarative recipes in, content-addressed squashfs layers and manifests out.
 //!
 //! Entry point: [`Builder::build`]. A recipe (`images/<name>.toml`, see [`recipe`]) stacks layers on a base image. A
-//! layer holds individual files, a Debian system from `mmdebstrap`, or packages of Debian, npm and PyPI. Debian's
-//! come from the archive that the recipe names, so that every distribution builds the same image.
+//! layer holds individual files, a Debian system from `mmdebstrap`, or packages of Debian, npm, PyPI and
+//! conda-forge. Debian's come from the archive that the recipe names, so that every distribution builds the same image.
 //!
 //! **Invariant:** equal inputs give equal bytes: nothing of a layer depends on time, machine, user or order of work.
 //! **Invariant:** cached files are complete: layers and entries are synced, then renamed into place.

@@ -140,6 +140,14 @@ pub struct Registry {
     pub npm: BTreeMap<String, String>,
     /// Like `npm`, for PyPI (`uv==0.13.8`).
     pub pypi: BTreeMap<String, String>,
+    /// Path in the image to a directory beside the recipes. The packages of its `package-lock.json` are installed there,
+    /// without their scripts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub npm_projects: BTreeMap<String, String>,
+    /// Path in the image to packages of conda-forge with version and build (`zstd=1.5.7=hb78ec9c_7`). Dependencies must be
+    /// listed too. The licences are put into `licenses` below the path.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub conda: BTreeMap<String, Vec<String>>,
     /// Packages of the layer's [`Archive`], without their dependencies and scripts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub debian: Vec<String>,
@@ -306,9 +314,27 @@ impl Registry {
                 return Err(format!("{package:?} is not a package with a version"));
             }
         }
+        for (path, source) in &self.npm_projects {
+            check_path(path)?;
+            check_path(&format!("/{source}"))?;
+        }
+        for (path, packages) in &self.conda {
+            check_path(path)?;
+            packages.iter().try_for_each(|package| check_conda_package(package))?;
+        }
         self.debian.iter().try_for_each(|package| check_package(package))?;
         self.remove.iter().try_for_each(|path| check_pattern(path))
     }
+}
+
+/// Requires exactly one build. Wildcards and the names of other channels are refused.
+fn check_conda_package(package: &str) -> Result<(), String> {
+    let is_plain = package.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '='));
+    let parts: Vec<_> = package.split('=').collect();
+    if !is_plain || package.starts_with('-') || parts.len() != 3 || parts.contains(&"") {
+        return Err(format!("{package:?} is not a conda package of the form name=version=build"));
+    }
+    Ok(())
 }
 
 /// A path that a shell expands.

@@ -33,11 +33,19 @@ fn mistakes_in_a_recipe_are_named() {
             "path \"/a;reboot\" has unusual characters",
         ),
         ("[[layer]]\nregistry = { npm = { \"/a\" = \"@b/c\" } }\n".into(), "\"@b/c\" is not a package with a version"),
+        ("[[layer]]\nregistry.conda.'/a' = ['b=1.0']".into(), "of the form name=version=build"),
+        ("[[layer]]\nregistry.conda.'/a' = ['other::b=1.0=h_0']".into(), "of the form name=version=build"),
+        ("[[layer]]\nregistry.npm_projects.'/a' = '../b'".into(), "path \"/../b\" is not clean"),
         ("[[layer]]\napplets = \"/b\"\n[layer.bootstrap]\nvariant = \"apt\"\n".into(), "a layer has one origin"),
     ] {
         let got = problem(&text);
         assert!(got.contains(expected), "{text}\n gave {got:?}, not {expected:?}");
     }
+}
+
+#[test]
+fn unused_registries_are_not_part_of_a_cache_key() {
+    assert_eq!(serde_json::to_string(&Registry::default()).unwrap(), r#"{"npm":{},"pypi":{},"remove":[]}"#);
 }
 
 #[test]
