@@ -32,6 +32,10 @@ pub struct Instance {
     /// `None` when the instance registered a host name: it then has no address records.
     pub ip: Option<IpAddr>,
     pub port: u16,
+    /// The instance's `DNS_NAME`. It resolves as `NAME.SERVICE.discoverd`, and can outlast an address, which the id cannot.
+    pub name: Option<String>,
+    /// A later registration has a higher index.
+    pub index: u64,
 }
 
 impl From<&flynn_types::discoverd::Instance> for Instance {
@@ -40,6 +44,7 @@ impl From<&flynn_types::discoverd::Instance> for Instance {
             Some((host, port)) => (host.parse().ok(), port),
             None => (None, 0),
         };
-        Self { id: instance.id.clone(), proto: instance.proto.clone(), ip, port }
+        let name = instance.meta.get("DNS_NAME").cloned();
+        Self { id: instance.id.clone(), proto: instance.proto.clone(), ip, port, name, index: instance.index }
     }
 }

@@ -98,7 +98,7 @@ fn find<'a>(query: &'a Query<'_>, prefix_labels: usize, directory: &dyn Director
         2 => match (name.label(0), name.label(1)) {
             ([b'_', service @ ..], [b'_', proto @ ..]) => (service, Some(proto), Selector::All),
             (b"leader", service) => (service, None, Selector::Leader),
-            _ => return LookupResult::NotFound,
+            (instance, service) => (service, None, Selector::Name(instance)),
         },
         3 if name.label(2) == b"_i" => (name.label(1), None, Selector::Instance(name.label(0))),
         _ => return LookupResult::NotFound,
@@ -113,6 +113,15 @@ fn find<'a>(query: &'a Query<'_>, prefix_labels: usize, directory: &dyn Director
         Selector::All if view.instances.is_empty() => LookupResult::NotFound,
         Selector::All => LookupResult::InstanceSet { service, instances: view.instances, proto },
         Selector::Leader => view.leader.map_or(LookupResult::NotFound, LookupResult::One),
+        Selector::Name(name) => {
+            // A job that has just restarted is registered twice. The newer instance is the live one.
+            let named = view
+                .instances
+                .iter()
+                .filter(|instance| instance.name.as_ref().is_some_and(|own| own.as_bytes().eq_ignore_ascii_case(name)));
+            let newest = named.max_by_key(|instance| instance.index);
+            newest.map_or(LookupResult::NotFound, |instance| LookupResult::One(instance.clone().into()))
+        }
         Selector::Instance(id) => {
             let found = view.instances.iter().find(|instance| instance.id.as_bytes().eq_ignore_ascii_case(id));
             found.map_or(LookupResult::NotFound, |instance| LookupResult::One(instance.clone().into()))
@@ -123,6 +132,7 @@ fn find<'a>(query: &'a Query<'_>, prefix_labels: usize, directory: &dyn Director
 enum Selector<'a> {
     All,
     Leader,
+    Name(&'a [u8]),
     Instance(&'a [u8]),
 }
 

@@ -76,6 +76,22 @@ async fn service_records_lead_to_their_instances() {
 }
 
 #[tokio::test]
+async fn an_own_name_leads_to_the_newest_instance_that_has_it() {
+    let instances = [("one", 1), ("one", 3), ("one", 2), ("two", 4)].map(|(name, index)| flynn_dns::Instance {
+        name: Some(name.to_owned()),
+        index,
+        ..instance("tcp", &format!("10.0.0.{index}:80"))
+    });
+    let registry = Registry::default();
+    let view = flynn_dns::ServiceView { instances: instances.into(), leader: None };
+    registry.services.lock().unwrap().insert("db".to_owned(), view);
+    let (_server, addr) = start(registry, vec![]);
+
+    assert_eq!(addresses(&udp(addr, &query("One.db.discoverd.", RecordType::A)).await), [ip("10.0.0.3")].into());
+    assert!(udp(addr, &query("three.db.discoverd.", RecordType::A)).await.answers.is_empty());
+}
+
+#[tokio::test]
 async fn each_kind_of_name_resolves() {
     let registry = Registry::default().with("web", &["10.0.0.1:80", "10.0.0.2:80"]).with("six", &["[fd00::1]:80"]);
     let registry = registry.with("empty", &[]).with("named", &["db.example.com:80"]);
