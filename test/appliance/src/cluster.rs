@@ -17,17 +17,19 @@ use flynn_types::sirenia::{ClusterState, Status};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::net::TcpListener;
 
+use crate::network::{self, Network};
 use crate::{ADMIN_PASSWORD, APP_PASSWORD, Engine, SERVICE, container, wait_until};
 
 /// How much of each peer's log a failed test prints.
 const LOG_LINES: usize = 60;
 
 pub struct Cluster<E> {
-    pub(crate) discovery: Client,
+    pub discovery: Client,
     discovery_address: String,
     root: PathBuf,
     jobs: BTreeMap<u8, Job>,
     started_jobs: u8,
+    network: Option<Network>,
     _discoverd: Discoverd,
     dir: tempfile::TempDir,
     engine: PhantomData<E>,
@@ -54,8 +56,12 @@ impl Job {
 
     /// Signals the first process of the job's namespace.
     fn signal_peer(&self, signal: Signal) -> Option<()> {
+        kill_process(self.peer_pid()?, signal).ok()
+    }
+
+    fn peer_pid(&self) -> Option<Pid> {
         let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.child.id())).ok()?;
-        kill_process(Pid::from_raw(children.trim().parse().ok()?)?, signal).ok()
+        Pid::from_raw(children.trim().parse().ok()?)
     }
 }
 
@@ -71,24 +77,34 @@ impl Drop for Job {
     }
 }
 
-/// Returns a loopback address unique to this test process.
-fn address(last: u8) -> IpAddr {
+/// Returns an address unique to this test process: in its own network, or else on loopback.
+fn address<E: Engine>(last: u8) -> IpAddr {
+    if E::HAS_NETWORK {
+        return network::address(last);
+    }
     let [.., high, low] = std::process::id().to_be_bytes();
     IpAddr::from([127, 16 + high % 128, low, last])
 }
 
 impl<E: Engine> Cluster<E> {
     async fn empty() -> Self {
-        let root = container::unpack(E::IMAGE);
+        let root = container::unpack(E::IMAGE, E::HAS_NETWORK.then_some(network::BRIDGE));
+        let mut network = E::HAS_NETWORK.then(Network::enter);
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("hosts"), "").unwrap();
 
-        let listener = TcpListener::bind((address(250), 0)).await.unwrap();
+        let listener = TcpListener::bind((address::<E>(250), 0)).await.unwrap();
         let addr = listener.local_addr().unwrap();
         let config = Config { register: false, ..Config::new("h1", addr, dir.path().join("raft.redb"), vec![]) };
+        let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
+        let discovery = Client::from_list(&addr.to_string()).unwrap();
+        if let Some(network) = &mut network {
+            network.act_as_host(&discovery).await;
+        }
         Self {
-            _discoverd: Discoverd::start(config, vec![listener]).await.unwrap(),
-            discovery: Client::from_list(&addr.to_string()).unwrap(),
+            _discoverd: discoverd,
+            discovery,
+            network,
             discovery_address: addr.to_string(),
             root,
             jobs: BTreeMap::new(),
@@ -138,11 +154,14 @@ impl<E: Engine> Cluster<E> {
     pub fn start_with(&mut self, peer: u8, vars: &[(&str, &str)]) {
         // Each peer has a range of its own, so no address is used twice at a time.
         self.started_jobs = (self.started_jobs + 1) % 40;
-        let ip = address(peer * 40 + self.started_jobs);
+        let ip = address::<E>(peer * 40 + self.started_jobs);
         let instance = Instance::new("tcp", &format!("{ip}:{}", E::PORT), BTreeMap::new());
         let log = File::options().create(true).append(true).open(self.volume(peer).with_extension("log")).unwrap();
 
         let mut command = container::command(&self.root, &self.volume(peer));
+        if let Some(network) = &self.network {
+            network.attach(&mut command, ip);
+        }
         command.arg(std::env::current_exe().unwrap()).args(["--exact", "peer", "--nocapture"]);
         command.env("PEER_ADDRESS", &instance.addr).env("DISCOVERD", &self.discovery_address);
         command.env("ADMIN_PASSWORD", ADMIN_PASSWORD).env("REDIS_PASSWORD", APP_PASSWORD).env("SERVER_MEMORY", "256MB");
@@ -177,12 +196,21 @@ impl<E: Engine> Cluster<E> {
         self.jobs[&peer].signal_all(Signal::CONT);
     }
 
+    /// Cuts a peer off from the other peers. It still reaches discoverd and the apps.
+    pub fn partition(&self, peer: u8) {
+        self.network.as_ref().expect("the engine has a network").partition(self.jobs[&peer].peer_pid().unwrap());
+    }
+
+    pub fn heal(&self, peer: u8) {
+        self.network.as_ref().expect("the engine has a network").heal(self.jobs[&peer].peer_pid().unwrap());
+    }
+
     /// Spares a test the wait until the registration of a frozen peer expires.
     pub async fn expire(&self, peer: u8) {
         let _ = self.discovery.remove_instance(SERVICE, &self.jobs[&peer].instance.id).await;
     }
 
-    async fn status(&self, peer: u8) -> Option<Status> {
+    pub async fn status(&self, peer: u8) -> Option<Status> {
         flynn_sirenia_client::Client::of(&self.jobs[&peer].instance).unwrap().status().await.ok()
     }
 
@@ -220,7 +248,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Runs a script in the image, as a job of an app. Returns its output, as an error if it fails. Scripts share their
-    /// working directory, and only the name `leader.db.discoverd` resolves.
+    /// working directory, and without a network only the name `leader.db.discoverd` resolves.
     pub async fn shell(&self, script: &str) -> Result<String, String> {
         let leader = self.discovery.leader(SERVICE).await.unwrap().expect("there is a leader");
         let (host, _) = leader.host_port().unwrap();

@@ -17,6 +17,7 @@ const MOUNT_SCRIPT: &str = r#"
     mount --bind -o ro "$IMAGE_ROOT" "$IMAGE_ROOT"
     mount --bind /dev "$IMAGE_ROOT/dev"
     mount -t proc proc "$IMAGE_ROOT/proc"
+    mount --bind -o ro /sys "$IMAGE_ROOT/sys"
     mount -t tmpfs tmpfs "$IMAGE_ROOT/tmp"
     mount --bind "$VOLUME" "$IMAGE_ROOT/data"
     mount --bind "$VOLUME/../hosts" "$IMAGE_ROOT/etc/hosts"
@@ -24,7 +25,7 @@ const MOUNT_SCRIPT: &str = r#"
 "#;
 
 /// Builds an image, and returns a directory in the user's cache that has its files.
-pub(crate) fn unpack(image: &str) -> PathBuf {
+pub(crate) fn unpack(image: &str, name_server: Option<IpAddr>) -> PathBuf {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set").join("flynn");
     let unpacked = cache.join("unpacked");
@@ -49,6 +50,10 @@ pub(crate) fn unpack(image: &str) -> PathBuf {
     fs::create_dir_all(files.join("data")).unwrap();
     fs::write(files.join("etc/hosts"), "").unwrap();
     fs::write(files.join("etc/nsswitch.conf"), "hosts: files\n").unwrap();
+    if let Some(ip) = name_server {
+        fs::write(files.join("etc/nsswitch.conf"), "hosts: dns\n").unwrap();
+        fs::write(files.join("etc/resolv.conf"), format!("nameserver {ip}\n")).unwrap();
+    }
     fs::rename(files, &root).unwrap();
     root
 }

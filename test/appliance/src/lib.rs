@@ -7,6 +7,7 @@
 
 mod cluster;
 mod container;
+mod network;
 pub mod scenarios;
 mod writer;
 
@@ -20,13 +21,15 @@ pub use writer::Writers;
 
 pub const ADMIN_PASSWORD: &str = "ad000000000000000000000000000000";
 pub const APP_PASSWORD: &str = "aa000000000000000000000000000000";
-const SERVICE: &str = "db";
+pub const SERVICE: &str = "db";
 
 /// An app's connection to an engine.
 #[async_trait::async_trait]
 pub trait Engine: Sized + Send + Sync + 'static {
     const IMAGE: &str;
     const PORT: u16;
+    /// Whether each peer gets a network namespace and resolves discoverd's names. Partitions need this.
+    const HAS_NETWORK: bool = false;
 
     /// Creates whatever [`Self::write`] needs.
     async fn prepare(_cluster: &Cluster<Self>) {}

@@ -14,6 +14,7 @@ enum Fault {
     Stop,
     Kill,
     Freeze,
+    Partition,
 }
 
 /// Applies a fault to the primary and then to the sync. Writes must continue without the peer, which then rejoins.
@@ -27,6 +28,7 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
         match fault {
             Fault::Stop => cluster.stop(peer).await,
             Fault::Kill => cluster.kill(&[peer]).await,
+            Fault::Partition => cluster.partition(peer),
             Fault::Freeze => {
                 cluster.freeze(peer);
                 cluster.expire(peer).await;
@@ -39,6 +41,7 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
         match fault {
             Fault::Stop | Fault::Kill => cluster.start(peer),
             Fault::Freeze => cluster.thaw(peer),
+            Fault::Partition => cluster.heal(peer),
         }
     }
 }
@@ -77,6 +80,16 @@ pub async fn freezes<E: Engine>() {
     let writers = Writers::start(&cluster, true).await;
     for _ in 0..rounds() {
         interrupt_primary_and_sync(&mut cluster, &writers, Fault::Freeze).await;
+    }
+    writers.verify(&cluster).await;
+}
+
+/// Needs [`Engine::HAS_NETWORK`].
+pub async fn partitions<E: Engine>() {
+    let (mut cluster, _) = Cluster::<E>::of_three().await;
+    let writers = Writers::start(&cluster, true).await;
+    for _ in 0..rounds() {
+        interrupt_primary_and_sync(&mut cluster, &writers, Fault::Partition).await;
     }
     writers.verify(&cluster).await;
 }
