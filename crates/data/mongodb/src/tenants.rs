@@ -1,0 +1,163 @@
+//! Creates, removes and copies tenants. A tenant's user is defined in the tenant's database, so URLs need no `authSource`.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bson::{Document, doc};
+use flynn_sirenia::process::User;
+use flynn_sirenia::tenants::{Tenant, Tenants};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::error::ApiError;
+use flynn_types::secret::Secret;
+use tokio::process::Command;
+use tokio::sync::{Mutex, OnceCell};
+
+use crate::Connection;
+use crate::error::{MongoError, Result, code, tolerate};
+use crate::limits::{self, Account, DiskShares};
+use crate::replica_set::is_writable;
+use crate::roles::Role;
+use crate::server::Server;
+
+/// Dumps and operators log in with this name and the peers' password.
+const ADMIN_USER: &str = "flynn";
+const SERVER_DATABASES: [&str; 3] = ["admin", "config", "local"];
+
+/// The tenants of a server.
+pub(crate) struct Accounts {
+    pub(crate) server: Arc<Server>,
+    /// Its lock also keeps two changes of users apart, each of which takes several commands.
+    pub(crate) disk_shares: Mutex<DiskShares>,
+    admin_user: OnceCell<()>,
+}
+
+impl Accounts {
+    pub(crate) fn new(server: Arc<Server>) -> Self {
+        Self { server, disk_shares: Mutex::default(), admin_user: OnceCell::new() }
+    }
+
+    /// Fails unless the server is the primary. The first success also sets up the administrator.
+    pub(crate) async fn require_primary(&self, connection: &mut Connection) -> Result<()> {
+        if !is_writable(&connection.run("admin", doc! { "hello": 1 }).await?) {
+            return Err(MongoError::NotPrimary);
+        }
+
+        let admin = Tenant { user: ADMIN_USER.to_owned(), database: "admin".to_owned() };
+        let role = doc! { "role": "root", "db": "admin" };
+        let set_up = self.ensure_user(connection, &admin, &self.server.settings.admin_password, role);
+        self.admin_user.get_or_try_init(|| set_up).await.copied()
+    }
+
+    async fn connect_for(&self, tenant: &Tenant) -> Result<Connection, ApiError> {
+        if SERVER_DATABASES.iter().any(|name| name.eq_ignore_ascii_case(&tenant.database)) {
+            return Err(ApiError::validation("", &format!("the database {} belongs to the server", tenant.database)));
+        }
+        let mut connection = self.server.connect().await?;
+        self.require_primary(&mut connection).await?;
+        Ok(connection)
+    }
+
+    async fn ensure_user(
+        &self,
+        connection: &mut Connection,
+        tenant: &Tenant,
+        password: &Secret,
+        role: Document,
+    ) -> Result<()> {
+        let Tenant { user, database } = tenant;
+        let login = Connection::open(self.server.settings.local_address(), database, user, password.expose()).await;
+        if tolerate(code::AUTHENTICATION_FAILED, login)?.is_some() {
+            // An earlier attempt may have reached no majority. This write waits for one.
+            return connection.write(database, doc! { "updateUser": user, "roles": [role] }).await.map(drop);
+        }
+
+        // Connections survive a change of the password, but lose their rights when their user is replaced.
+        drop_user(connection, tenant).await?;
+        connection
+            .write(database, doc! { "createUser": user, "pwd": password.expose(), "roles": [role] })
+            .await
+            .map(drop)
+    }
+
+    /// Returns a command for one of the scripts that `flynn mongodb` runs too.
+    fn tool(&self, program: &str, user: &str, password: &Secret, database: &str) -> Command {
+        let settings = &self.server.settings;
+        let mut command = User::TOOLS.command(program);
+        command.args(["--host", &settings.local_address().to_string(), "-u", user, "--db", database]);
+        command.env("MONGO_PWD", password.expose()).env("TMPDIR", settings.scratch_dir());
+        command
+    }
+}
+
+async fn drop_user(connection: &mut Connection, tenant: &Tenant) -> Result<()> {
+    let Tenant { user, database } = tenant;
+    let revoked = connection.write(database, doc! { "updateUser": user, "roles": [] }).await;
+    if tolerate(code::USER_NOT_FOUND, revoked)?.is_none() {
+        return Ok(());
+    }
+
+    // An open transaction would keep the database from being dropped.
+    connection.run("admin", doc! { "killAllSessions": [{ "user": user, "db": database }] }).await?;
+    connection.write(database, doc! { "dropUser": user }).await.map(drop)
+}
+
+async fn find(connection: &mut Connection, tenant: &Tenant) -> Result<Account, ApiError> {
+    let account = Account::list(connection, doc! { "user": &tenant.user, "db": &tenant.database }).await?.pop();
+    account.ok_or_else(|| ApiError::object_not_found(format!("the server has no database {}", tenant.database)))
+}
+
+#[async_trait]
+impl Tenants for Accounts {
+    async fn ensure(&self, tenant: &Tenant, password: &Secret) -> Result<(), ApiError> {
+        let mut connection = self.connect_for(tenant).await?;
+        let _lock = self.disk_shares.lock().await;
+
+        for role in Role::ALL {
+            role.create(&mut connection, &tenant.database).await?;
+        }
+        Ok(self.ensure_user(&mut connection, tenant, password, Role::Full.reference(&tenant.database)).await?)
+    }
+
+    async fn remove(&self, tenant: &Tenant) -> Result<(), ApiError> {
+        let mut connection = self.connect_for(tenant).await?;
+        let mut disk_shares = self.disk_shares.lock().await;
+
+        drop_user(&mut connection, tenant).await?;
+        for role in Role::ALL {
+            role.remove(&mut connection, &tenant.database).await?;
+        }
+        connection.write(&tenant.database, doc! { "dropDatabase": 1 }).await?;
+
+        disk_shares.remove(&tenant.database);
+        Ok(limits::store_size_limit(&mut connection, tenant, None).await?)
+    }
+
+    async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
+        let mut connection = self.connect_for(tenant).await?;
+        let account = find(&mut connection, tenant).await?;
+        Ok(self.measure(&mut connection, &account).await?)
+    }
+
+    async fn set_limits(&self, tenant: &Tenant, limits: DatabaseLimits) -> Result<(), ApiError> {
+        if limits.connections > Some(0) || limits.temp_bytes > Some(0) {
+            return Err(ApiError::validation("", "MongoDB can limit only the size of a database"));
+        }
+        let mut connection = self.connect_for(tenant).await?;
+        find(&mut connection, tenant).await?;
+        Ok(limits::store_size_limit(&mut connection, tenant, limits.size_bytes).await?)
+    }
+
+    /// The dump is no snapshot: each document is whole, but writes during the dump may be included only in part.
+    async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
+        find(&mut self.connect_for(tenant).await?, tenant).await?;
+        let password = &self.server.settings.admin_password;
+        let mut command = self.tool("dump-flynn-mongodb", ADMIN_USER, password, &tenant.database);
+        command.arg("--authenticationDatabase=admin");
+        Ok(command)
+    }
+
+    async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
+        find(&mut self.connect_for(tenant).await?, tenant).await?;
+        Ok(self.tool("restore-flynn-mongodb", &tenant.user, password, &tenant.database))
+    }
+}
