@@ -165,6 +165,8 @@ pub(crate) fn initiate_command(id: &PeerId, service: &str) -> Document {
         "heartbeatIntervalMillis": 500,
         "heartbeatTimeoutSecs": 3,
         "catchUpTimeoutMillis": 300,
+        // If one secondary copied from the other, the loss of that other one would pause writes too.
+        "chainingAllowed": false,
     };
     let member = doc! { "_id": 0, "host": address(id, service) };
     doc! { "replSetInitiate": { "_id": SET_NAME, "members": [member], "settings": settings } }
