@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Instant;
 
-use crate::{Cluster, Engine, Writers};
+use crate::{Cluster, Engine, SERVICE, Writers, wait_until};
 
 fn rounds() -> u32 {
     std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
@@ -24,6 +24,7 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
         let peer = if role == "primary" { roles.primary } else { roles.sync };
         writers.wait_until_written().await;
 
+        let ip = cluster.ip(peer).to_string();
         let start = Instant::now();
         match fault {
             Fault::Stop => cluster.stop(peer).await,
@@ -34,6 +35,13 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
                 cluster.expire(peer).await;
             }
         }
+
+        // A signal takes a moment to stop all threads, so the old primary may acknowledge one more write.
+        wait_until("another peer leads", async || {
+            let leader = cluster.discovery.leader(SERVICE).await.ok()??;
+            (leader.host_port()?.0 != ip).then_some(())
+        })
+        .await;
         writers.wait_until_written().await;
         let _ =
             writeln!(std::io::stderr(), "{fault:?} of the {role}, peer {peer}: writes after {:.2?}", start.elapsed());
