@@ -83,7 +83,7 @@ async fn an_own_name_leads_to_the_newest_instance_that_has_it() {
         ..instance("tcp", &format!("10.0.0.{index}:80"))
     });
     let registry = Registry::default();
-    let view = flynn_dns::ServiceView { instances: instances.into(), leader: None };
+    let view = ServiceView { instances: instances.into(), leader: None };
     registry.services.lock().unwrap().insert("db".to_owned(), view);
     let (_server, addr) = start(registry, vec![]);
 
