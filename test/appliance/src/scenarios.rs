@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Instant;
 
-use crate::{Cluster, Engine, Writers};
+use crate::{Cluster, Engine, SERVICE, Writers, wait_until};
 
 fn rounds() -> u32 {
     std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
@@ -14,6 +14,7 @@ enum Fault {
     Stop,
     Kill,
     Freeze,
+    Partition,
 }
 
 /// Applies a fault to the primary and then to the sync. Writes must continue without the peer, which then rejoins.
@@ -23,15 +24,24 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
         let peer = if role == "primary" { roles.primary } else { roles.sync };
         writers.wait_until_written().await;
 
+        let ip = cluster.ip(peer).to_string();
         let start = Instant::now();
         match fault {
             Fault::Stop => cluster.stop(peer).await,
             Fault::Kill => cluster.kill(&[peer]).await,
+            Fault::Partition => cluster.partition(peer),
             Fault::Freeze => {
                 cluster.freeze(peer);
                 cluster.expire(peer).await;
             }
         }
+
+        // A signal takes a moment to stop all threads, so the old primary may acknowledge one more write.
+        wait_until("another peer leads", async || {
+            let leader = cluster.discovery.leader(SERVICE).await.ok()??;
+            (leader.host_port()?.0 != ip).then_some(())
+        })
+        .await;
         writers.wait_until_written().await;
         let _ =
             writeln!(std::io::stderr(), "{fault:?} of the {role}, peer {peer}: writes after {:.2?}", start.elapsed());
@@ -39,6 +49,7 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
         match fault {
             Fault::Stop | Fault::Kill => cluster.start(peer),
             Fault::Freeze => cluster.thaw(peer),
+            Fault::Partition => cluster.heal(peer),
         }
     }
 }
@@ -77,6 +88,16 @@ pub async fn freezes<E: Engine>() {
     let writers = Writers::start(&cluster, true).await;
     for _ in 0..rounds() {
         interrupt_primary_and_sync(&mut cluster, &writers, Fault::Freeze).await;
+    }
+    writers.verify(&cluster).await;
+}
+
+/// Needs [`Engine::HAS_NETWORK`].
+pub async fn partitions<E: Engine>() {
+    let (mut cluster, _) = Cluster::<E>::of_three().await;
+    let writers = Writers::start(&cluster, true).await;
+    for _ in 0..rounds() {
+        interrupt_primary_and_sync(&mut cluster, &writers, Fault::Partition).await;
     }
     writers.verify(&cluster).await;
 }
