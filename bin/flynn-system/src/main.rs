@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod appliance;
 mod blobstore;
 mod build;
 mod component;
@@ -14,6 +15,7 @@ mod gitreceive;
 mod logaggregator;
 mod pg_dumpall;
 mod postgres;
+mod postgres_upgrade;
 mod restore;
 mod router;
 mod scheduler;
@@ -59,9 +61,18 @@ enum Component {
     /// Builds and deploys code from a remote git repository
     Taffy(gitreceive::TaffyOptions),
     /// Runs a PostgreSQL server as a peer of its cluster
-    Postgres(postgres::Options),
+    Postgres(appliance::Options),
+    /// Runs a Valkey server as a peer of its instance
+    Valkey(appliance::Options),
+    /// Runs a MariaDB server as a peer of its instance
+    Mariadb(appliance::Options),
+    /// Runs a MongoDB server as a member of its instance
+    Mongodb(appliance::Options),
     /// Creates and removes databases for apps
     PostgresApi,
+    /// Takes a step of `flynn cluster upgrade-database`
+    #[command(subcommand, hide = true)]
+    PostgresUpgrade(postgres_upgrade::Step),
     /// Restores the apps of a backup from standard input, in a job of `flynn cluster restore`
     Restore(restore::Options),
     /// Dumps the databases for a cluster backup
@@ -133,7 +144,11 @@ fn main() -> ExitCode {
         Component::PgDumpall(options) => pg_dumpall::run(&options),
         Component::Logaggregator => logaggregator::run().map(|()| ExitCode::SUCCESS),
         Component::Postgres(options) => postgres::run_peer(&options).map(|()| ExitCode::SUCCESS),
+        Component::Valkey(options) => appliance::run_valkey(&options).map(|()| ExitCode::SUCCESS),
+        Component::Mariadb(options) => appliance::run_mariadb(&options).map(|()| ExitCode::SUCCESS),
+        Component::Mongodb(options) => appliance::run_mongodb(&options).map(|()| ExitCode::SUCCESS),
         Component::PostgresApi => postgres::run_provider().map(|()| ExitCode::SUCCESS),
+        Component::PostgresUpgrade(step) => postgres_upgrade::run(step).map(|()| ExitCode::SUCCESS),
         Component::Restore(options) => restore::run(options),
         Component::Router(options) => router::run(&options, &vars),
         Component::Scheduler => scheduler::run().map(|()| ExitCode::SUCCESS),

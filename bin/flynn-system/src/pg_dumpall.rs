@@ -1,6 +1,7 @@
-//! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files and the key of the
-//! controller's database to a cluster backup (`docs/internals/storage.md`).
+//! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files, the databases in
+//! instances and the key of the controller's database to a cluster backup (`docs/internals/storage.md`).
 
+mod instances;
 mod lock_watch;
 
 use std::ffi::OsString;
@@ -12,6 +13,7 @@ use flynn_blobstore::{database_with_files, dump_with_files};
 use flynn_database::{options_from_vars, owners};
 use flynn_discoverd_client::Client;
 use flynn_types::secret::Secret;
+use tokio::io::{AsyncWriteExt as _, Stdout};
 use tokio::process::Command;
 
 use crate::component::var;
@@ -46,7 +48,11 @@ async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
     let server = options_from_vars(&var)?;
     let files = files.map(|name| server.clone().database(&name));
     let keys = discovery.database_keys().await.context("get the keys of the controller's database")?;
-    let appendix = key_sql(discovery, &keys).await?;
+    let key_sql = key_sql(discovery, &keys).await?;
+    let appendix = async |output: &mut Stdout| {
+        output.write_all(key_sql.as_bytes()).await?;
+        instances::append(discovery, &server, output).await.map_err(|err| std::io::Error::other(format!("{err:#}")))
+    };
 
     let application = format!("flynn-backup-{}", uuid::Uuid::new_v4());
     let mut command = Command::new(REAL);
@@ -56,7 +62,7 @@ async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
 
     let mut output = tokio::io::stdout();
     tokio::select! {
-        dumped = dump_with_files(command, files.as_ref(), &appendix, &mut output) => dumped?,
+        dumped = dump_with_files(command, files.as_ref(), appendix, &mut output) => dumped?,
         failure = lock_watch::watch(&server, discovery, &application) => failure?,
     }
 

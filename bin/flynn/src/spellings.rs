@@ -85,9 +85,9 @@ impl Line {
             line.translate_options();
         }
         if let ("resource", Some(provider)) = (command.name, line.words.get_mut(1))
-            && provider.starts_with("heroku-postgresql")
+            && let Some(ours) = flynn_types::engine::provider_of_addon(provider)
         {
-            "postgres".clone_into(provider);
+            ours.clone_into(provider);
         }
         Ok(line)
     }

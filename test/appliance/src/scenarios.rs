@@ -1,4 +1,4 @@
-//! Faults during writes. `FLYNN_TEST_REPEAT` sets the number of rounds.
+//! Faults during writes. A round has two or three faults, so the number of rounds is a third of `FLYNN_TEST_REPEAT`.
 
 use std::io::Write as _;
 use std::time::Instant;
@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::{Cluster, Engine, SERVICE, Writers, wait_until};
 
 fn rounds() -> u32 {
-    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
+    std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1_u32).div_ceil(3)
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -12,15 +12,12 @@ use serde_json::Value;
 
 use crate::{Node, Platform, block_on};
 
-/// Port of a database peer's own API.
-const PEER_PORT: u16 = 5433;
-
 impl Platform {
     /// Waits until every running host has a healthy database peer, and every app has exactly its desired jobs. A peer
     /// whose host is down stays pending, because its data is there.
     pub fn wait_until_converged(&self, limit: Duration) -> anyhow::Result<()> {
         wait_until(limit, "the cluster is whole", || {
-            self.check_database()?;
+            self.check_instance("postgres")?;
             let wrong = self.job_count_mismatches().map_err(|err| format!("{err:#}"))?;
             if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
         })?;
@@ -29,8 +26,13 @@ impl Platform {
 
     /// The state that the database's peers have agreed on, as some host that is up knows it.
     pub fn database(&self) -> Result<ClusterState, String> {
+        self.instance("postgres")
+    }
+
+    /// Like [`Self::database`], for any instance.
+    pub fn instance(&self, name: &str) -> Result<ClusterState, String> {
         let host = self.cluster.hosts().find(Host::is_up).ok_or("no host is up")?;
-        let meta = block_on(Node::of(host).discoverd().meta("postgres")).map_err(|err| err.to_string())?;
+        let meta = block_on(Node::of(host).discoverd().meta(name)).map_err(|err| err.to_string())?;
         let state = meta.as_ref().map(ClusterState::from_meta).transpose().map_err(|err| err.to_string())?;
         state.flatten().ok_or_else(|| "the database has no state".to_owned())
     }
@@ -42,8 +44,9 @@ impl Platform {
         self.cluster.hosts().position(|candidate| candidate.id() == host).expect("peers are jobs of hosts")
     }
 
-    fn check_database(&self) -> Result<(), String> {
-        let state = self.database()?;
+    /// Checks that every running host has a healthy peer.
+    pub fn check_instance(&self, name: &str) -> Result<(), String> {
+        let state = self.instance(name)?;
         let peers: Vec<&Instance> = state.primary.iter().chain(&state.sync).chain(&state.asyncs).collect();
         let hosts: BTreeSet<usize> = peers.iter().map(|peer| self.host_of(peer)).collect();
         let up: BTreeSet<usize> = (0..self.cluster.len()).filter(|host| self.cluster.host(*host).is_up()).collect();
@@ -52,8 +55,8 @@ impl Platform {
         }
         for peer in peers {
             let host = self.cluster.host(self.host_of(peer));
-            let ip = peer.host_port().map_or("", |(ip, _)| ip);
-            let url = format!("http://{ip}:{PEER_PORT}/.well-known/status");
+            let (ip, port) = peer.host_port().unwrap_or_default();
+            let url = format!("http://{ip}:{}/.well-known/status", port + 1);
             let response = host.output(["curl", "-sS", "--max-time", "2", &url]).map_err(|err| format!("{err:#}"))?;
             if !response.contains(r#""status":"healthy""#) {
                 return Err(format!("the database's peer on {}: {response}", host.id()));

@@ -87,6 +87,21 @@ impl Platform {
         Ok(platform)
     }
 
+    /// Starts hosts whose bootstrap will have these images of database engines.
+    pub fn hosts_with_engines(options: ClusterOptions, engines: &[&str]) -> anyhow::Result<Self> {
+        Self::installed_on(crate::cluster(options)?).with_engines(engines)
+    }
+
+    /// Adds these images of database engines to the coming bootstrap.
+    pub fn with_engines(self, engines: &[&str]) -> anyhow::Result<Self> {
+        Ok(Self { images: system_images::with_engines(engines)?, ..self })
+    }
+
+    /// Builds an image of `images/` that has none of our programs.
+    pub fn app_image(name: &str) -> anyhow::Result<Artifact> {
+        Ok(flynn_image::Builder::new(image::config()).build(name, &flynn_image::Silent)?)
+    }
+
     /// Builds the images ahead of [`Platform::bootstrap`].
     pub fn build_images() -> anyhow::Result<()> {
         system_images::small().map(drop)

@@ -16,7 +16,7 @@ pub(crate) fn small() -> anyhow::Result<&'static Path> {
     if let Some(dir) = DIR.get() {
         return Ok(dir);
     }
-    let dir = once_per_run(|| build("scenarios", ["slugbuilder-small", "slugrunner-small"]))?;
+    let dir = once_per_run(|| build("scenarios", &["slugbuilder-small", "slugrunner-small"]))?;
     Ok(DIR.get_or_init(|| dir))
 }
 
@@ -41,10 +41,15 @@ fn once_per_run(build: impl FnOnce() -> anyhow::Result<PathBuf>) -> anyhow::Resu
 
 /// Like [`small`], but the stack of new apps has all languages. Takes minutes the first time.
 pub(crate) fn with_languages() -> anyhow::Result<PathBuf> {
-    build("languages", ["slugbuilder", "slugrunner"])
+    build("languages", &["slugbuilder", "slugrunner"])
 }
 
-fn build(subdir: &str, stack: [&str; 2]) -> anyhow::Result<PathBuf> {
+/// Like [`small`], with the images of the database engines. Without them, apps get databases in the platform's own server.
+pub(crate) fn with_engines(engines: &[&str]) -> anyhow::Result<PathBuf> {
+    build(&engines.join("+"), &[&["slugbuilder-small", "slugrunner-small"], engines].concat())
+}
+
+fn build(subdir: &str, further: &[&str]) -> anyhow::Result<PathBuf> {
     let program = flynn_harness::system_program()?;
     let programs = tempfile::tempdir().context("create a folder for programs")?;
     let mut strip = Command::new("strip");
@@ -54,7 +59,7 @@ fn build(subdir: &str, stack: [&str; 2]) -> anyhow::Result<PathBuf> {
     let config = Config { programs_dir: Some(programs.path().to_owned()), ..crate::image::config() };
     let builder = flynn_image::Builder::new(config);
     let mut dir = PathBuf::new();
-    for name in RECIPES.into_iter().chain(stack) {
+    for name in RECIPES.iter().chain(further) {
         // Not the cache's file of that name, which the build of a release may replace at any time.
         let artifact = builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
         dir = builder.artifact_path(name)?.parent().context("a file has a folder")?.join(subdir);

@@ -4,6 +4,8 @@ mod build_endpoints;
 mod directory;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +15,7 @@ use flynn_discoverd_client::{Client, Registration};
 use flynn_host::Host;
 use flynn_network::{Isolation, IsolationRules, Network};
 use flynn_types::discoverd::Instance;
+use flynn_types::engine::{self, DATABASES};
 use flynn_types::network::{NetworkPolicy, SERVICE};
 use futures_util::FutureExt as _;
 use futures_util::future::select_all;
@@ -37,6 +40,7 @@ pub(super) struct Enforcer {
     client: Client,
     instance: Instance,
     isolation: Isolation,
+    authority_file: PathBuf,
     build_endpoints: BuildEndpoints,
     registration: Option<Registration>,
     /// By service name.
@@ -51,6 +55,7 @@ impl Enforcer {
         client: Client,
     ) -> anyhow::Result<Self> {
         Ok(Self {
+            authority_file: flynn_host::database_authority_file(&settings.options.resolv_conf),
             host,
             discoverd: discoverd.clone(),
             registry: discoverd.registry(),
@@ -99,7 +104,9 @@ impl Enforcer {
 
     async fn enforce(&mut self, network: Option<&Network>) -> anyhow::Result<()> {
         let followed = self.policy().unwrap_or_default();
-        self.follow(followed.open_services().chain([SERVICE]));
+        let engine::Directory { instances, authority, .. } = self.database_directory();
+        self.save_authority(&authority);
+        self.follow(followed.open_services().chain([SERVICE, DATABASES]).chain(instances.keys().map(String::as_str)));
         let lease = network.and_then(|network| network.lease().borrow().clone());
         // Until then, the rules of the previous daemon are the best that there are.
         let Some(lease) = lease.filter(|_| self.registry.has_synced()) else { return Ok(()) };
@@ -117,6 +124,19 @@ impl Enforcer {
         self.registry.meta(SERVICE).unwrap_or_default().parse().map(Option::unwrap_or_default)
     }
 
+    /// In a file, so that the jobs that start right after a reboot get it too.
+    fn save_authority(&self, certificate: &str) {
+        let path = &self.authority_file;
+        let is_new = !certificate.is_empty() && std::fs::read_to_string(path).unwrap_or_default() != certificate;
+        if is_new && let Err(err) = flynn_durable::AtomicFile::new(path).write(certificate) {
+            warn!(%err, path = %path.display(), "cannot save the certificate of the databases' authority");
+        }
+    }
+
+    fn database_directory(&self) -> engine::Directory {
+        self.registry.meta(DATABASES).unwrap_or_default().parse().ok().flatten().unwrap_or_default()
+    }
+
     /// Publishes this host's jobs, and returns the rules that follow from those of all hosts.
     async fn exchange_directories(&mut self, policy: &NetworkPolicy) -> IsolationRules {
         let jobs = self.host.networked_jobs();
@@ -127,7 +147,21 @@ impl Enforcer {
             None => self.registration = Some(self.client.register(SERVICE, instance)),
         }
         let others = self.registry.instances(SERVICE).into_iter().filter(|other| other.id != self.instance.id);
-        let all = others.fold(own, |all, other| all.with(&other.meta));
+        let mut all = others.fold(own, |all, other| all.with(&other.meta));
+        for (name, apps) in self.database_directory().instances {
+            let pool_port = engine::InstanceName::parse(&name).and_then(|name| name.engine.pool_port);
+            let mut peers = Vec::new();
+            for server in
+                self.registry.instances(&name).iter().filter_map(|peer| peer.addr.parse::<SocketAddrV4>().ok())
+            {
+                peers.push(server);
+                peers.extend(pool_port.map(|port| SocketAddrV4::new(*server.ip(), port)));
+            }
+            for app in apps {
+                all.databases.entry(app).or_default().extend(&peers);
+            }
+        }
+
         let instances = policy.open_services().flat_map(|service| self.registry.instances(service));
         let hosts = self.discoverd.member_addresses().into_iter();
         IsolationRules {

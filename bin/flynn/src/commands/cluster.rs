@@ -13,6 +13,7 @@ mod restore;
 mod rotate_database_password;
 mod rotate_key;
 mod scale_out;
+mod upgrade_database;
 
 use serde_json::json;
 
@@ -51,6 +52,7 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster restore [-y] [-q] [--file <file>] [--identity <file>]
        flynn cluster restore --check [--file <file>] [--identity <file>]
        flynn cluster scale-out
+       flynn cluster upgrade-database [-y] [--check] [--rollback]
 
 Manage the clusters configured in ~/.flynnrc
 
@@ -64,6 +66,8 @@ how new hosts become the old cluster.
 
 `build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
 `scale-out` replicates the database and the platform of a single host that two others have joined.
+`upgrade-database` takes the platform's own PostgreSQL to the newest major version. It rehearses on
+a copy, states the pause, and asks. With `--check` it only rehearses.
 `network` shows what apps may connect to. `allow` opens a private network to all of them. `isolate`
 lists the connections that would fail, and asks before it keeps apps apart; `open` undoes that.
 `certificate` replaces the certificate of the cluster's domain by yours or a self-issued one.
@@ -82,6 +86,7 @@ Options:
   --dashboard-url=<url>    where the dashboard is
   --docker-push-url=<url>  Docker registry of the cluster
   --docker                 it is at https://docker.<domain>
+  --rollback               return to the former major version, with all later writes
   --clear                  trust certificates by their authority instead
   --use-ids                name apps and jobs by their ids
   --insecure               do not check the syslog server's certificate
@@ -107,6 +112,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["update-pin"] => pin::run(context, arguments.has("--clear")).await,
         ["certificate"] => certificate::run(context, arguments).await,
         ["rotate-key"] => rotate_key::run(context).await,
+        ["upgrade-database"] => upgrade_database::run(context, arguments).await,
         ["rotate-database-password"] => rotate_database_password::run(context).await,
         ["log-sink", ..] => log_sink::run(context, arguments).await,
         ["build-env", ..] => build_env::run(context, arguments).await,

@@ -3,7 +3,6 @@
 mod archived;
 mod files;
 mod postgres;
-mod usage;
 
 use std::collections::BTreeMap;
 
@@ -82,6 +81,7 @@ const PAGER: [(&str, &str); 2] = [
 
 /// Environment variables that MySQL's tools need.
 const MYSQL_ENV_NAMES: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
+const MONGO_ENV_NAMES: [&str; 4] = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
 
 /// The database of an app, and how its tools are run.
 struct Database<'a> {
@@ -150,6 +150,15 @@ impl<'a> Database<'a> {
         job
     }
 
+    fn mongo_tool(&self, program: &str) -> NewJob {
+        let [host, user, password, name] = MONGO_ENV_NAMES.map(|name| self.tool_env[name].as_str());
+        self.job([program, "--host", host, "-u", user, "-p", password, "--db", name])
+    }
+
+    fn redis_command(&self, program: &str) -> Result<[String; 5], Failure> {
+        Ok([program, "-h", &format!("{}.discoverd", self.name), "-a", self.value("REDIS_PASSWORD")?].map(str::to_owned))
+    }
+
     /// Runs a database console attached to this process.
     async fn console<S: Into<String>>(&self, args: impl IntoIterator<Item = S>) -> Result<(), Failure> {
         let mut job = self.job(args);
@@ -195,36 +204,33 @@ pub(super) async fn mysql(context: &Context, arguments: &Arguments) -> Result<()
 }
 
 pub(super) async fn mongodb(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let tool_env = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
-    let database = Database::find(context, "FLYNN_MONGO", "mongodb", &tool_env).await?;
-    let [host, user, password, name] = tool_env.map(|name| database.tool_env[name].as_str());
-    let login = ["--host", host, "-u", user, "-p", password];
+    let database = Database::find(context, "FLYNN_MONGO", "mongodb", &MONGO_ENV_NAMES).await?;
     match arguments.command()[..] {
-        ["dump"] => {
-            let job = database.job([&["/bin/dump-flynn-mongodb"], &login[..], &["--db", name]].concat());
-            database.dump(job, arguments).await
-        }
+        ["dump"] => database.dump(database.mongo_tool("/bin/dump-flynn-mongodb"), arguments).await,
         ["restore"] => {
-            let job = database.job([&["/bin/restore-flynn-mongodb"], &login[..], &["--db", name]].concat());
-            database.restore(NewJob { data: true, ..job }, arguments).await
+            database
+                .restore(NewJob { data: true, ..database.mongo_tool("/bin/restore-flynn-mongodb") }, arguments)
+                .await
         }
-        _ => database.console(with_arguments(&[&["mongo"], &login[..], &[name]].concat(), arguments)).await,
+        _ => {
+            let [host, user, password, name] = MONGO_ENV_NAMES.map(|name| database.tool_env[name].as_str());
+            database
+                .console(with_arguments(&["mongo", "--host", host, "-u", user, "-p", password, name], arguments))
+                .await
+        }
     }
 }
 
 pub(super) async fn redis(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let database = Database::find(context, "FLYNN_REDIS", "redis", &[]).await?;
-    let host = format!("{}.discoverd", database.name);
-    let login = ["-h", &host, "-a", database.value("REDIS_PASSWORD")?];
     match arguments.command()[..] {
-        ["dump"] => {
-            let job = database.job([&["/bin/dump-flynn-redis"], &login[..]].concat());
-            database.dump(job, arguments).await
-        }
+        ["dump"] => database.dump(database.job(database.redis_command("/bin/dump-flynn-redis")?), arguments).await,
         ["restore"] => {
-            let job = database.job([&["/bin/restore-flynn-redis"], &login[..]].concat());
-            database.restore(job, arguments).await
+            database.restore(database.job(database.redis_command("/bin/restore-flynn-redis")?), arguments).await
         }
-        _ => database.console(with_arguments(&[&["redis-cli"], &login[..]].concat(), arguments)).await,
+        _ => {
+            let command = database.redis_command("redis-cli")?;
+            database.console(with_arguments(&command.each_ref().map(String::as_str), arguments)).await
+        }
     }
 }

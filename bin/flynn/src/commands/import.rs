@@ -184,7 +184,8 @@ impl Import<'_> {
             database.restore(self.controller, &self.app.name, &release.env, dump, self.jobs).await?;
             provisioned += 1;
         }
-        if release.env.contains_key("FLYNN_REDIS") {
+        // Older archives have no data of Redis.
+        if release.env.contains_key("FLYNN_REDIS") && self.archive.member("redis.dump").is_none() {
             self.provision("redis", release).await?;
             provisioned += 1;
         }

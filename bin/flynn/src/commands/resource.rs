@@ -1,9 +1,14 @@
 //! `flynn resource`
 
+mod copy;
+pub(super) mod usage;
+
 use std::io::IsTerminal as _;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{Resource, ResourceAttachment};
+use flynn_types::engine::{ResourceOptions, TenantId};
+use flynn_types::resource::{ResourceType, parse_value};
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -12,7 +17,11 @@ use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
 pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
-       flynn resource add <provider> [--as <name>]
+       flynn resource add <provider> [--as <name>] [--dedicated] [--memory <size>] [--cache]
+       flynn resource clone <resource> [--as <name>] [--dedicated] [--memory <size>]
+       flynn resource move <resource> [--dedicated] [--memory <size>]
+       flynn resource info <resource> [--json]
+       flynn resource limit <resource> <name>=<val>...
        flynn resource attach <resource> [--as <name>]
        flynn resource detach <resource>
        flynn resource promote <resource>
@@ -27,11 +36,17 @@ until `promote` makes them the main one.
 A <resource> is an id, a name, or a provider for its main resource. `attach` shares a resource of
 another app: APP, APP/NAME or an id. `detach` keeps the data, and `remove` deletes the data.
 
+`clone` gives this app a copy of such a resource. `move` stops the app, copies its resource to a
+server of the newest version, and starts the app there. The old copy stays until you remove it.
+
 Options:
-  --as=<name>  the prefix of its variables, as in ANALYTICS_DATABASE_URL
-  -y, --yes    skip the confirmation prompt
-  -w, --wide   all columns, as on a terminal
-  --json       as JSON
+  --as=<name>      the prefix of its variables, as in ANALYTICS_DATABASE_URL
+  --dedicated      in servers of its own; a redis always has its own
+  --memory=<size>  for each of those servers, such as 2GB
+  --cache          a redis that evicts old keys, and neither saves nor replicates them
+  -y, --yes        skip the confirmation prompt
+  -w, --wide       all columns, as on a terminal
+  --json           as JSON
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -41,7 +56,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let reference = arguments.value("<resource>");
     let name = arguments.value("--as").unwrap_or_default();
     match arguments.command()[..] {
-        ["add"] => add(&controller, app, provider, name).await,
+        ["add"] => add(&controller, app, provider, name, &options(arguments)?).await,
+        ["clone"] => copy::clone(&controller, app, reference.unwrap_or_default(), name, options(arguments)?).await,
+        ["move"] => copy::relocate(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
+        ["info"] => usage::show(context, reference, arguments.has("--json")).await,
+        ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
         ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
         ["detach"] => {
             let attachment = find(&controller, app, reference.unwrap_or_default()).await?;
@@ -56,6 +75,36 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["remove"] => remove(&controller, app, provider, reference, arguments.has("--yes")).await,
         _ => list(&controller, app, arguments).await,
     }
+}
+
+fn options(arguments: &Arguments) -> Result<ResourceOptions, Failure> {
+    Ok(ResourceOptions {
+        dedicated: arguments.has("--dedicated"),
+        memory_bytes: arguments.value("--memory").map(|size| parse_value(ResourceType::Memory, size)).transpose()?,
+        cache: arguments.has("--cache"),
+        copy_of: None,
+    })
+}
+
+/// Tells a person why the command may take a while.
+async fn provision(
+    controller: &Client,
+    app: &str,
+    provider: &str,
+    name: &str,
+    options: &ResourceOptions,
+) -> Result<Resource, Failure> {
+    if output::stderr_is_terminal() {
+        output::message("Creating the resource, and its servers if it needs new ones. This continues if you leave.");
+    }
+    let resource = controller.add_resource_with(app, provider, name, options).await?;
+
+    // An older cluster, or an operator's own provider, ignores the options and makes an empty database.
+    if *options != ResourceOptions::default() && TenantId::parse(&resource.external_id).is_none() {
+        controller.delete_resource(&resource.provider_id, &resource.id).await?;
+        return Err(Failure::new("this provider has no dedicated servers and makes no copies: update the cluster"));
+    }
+    Ok(resource)
 }
 
 /// Returns the app's resources, newest first. Those of an older cluster have no name and no role.
@@ -120,6 +169,13 @@ async fn check_provider(controller: &Client, provider: &str) -> Result<String, F
     if let Some(found) = providers.iter().find(|it| it.name == provider || it.id == provider) {
         return Ok(found.id.clone());
     }
+    if provider == "mongodb" {
+        return Err(Failure::new(
+            "there is no provider mongodb, because its licence makes it a choice of the operator: \
+             build a release with `script/release --with mongodb`, and update the cluster to it",
+        ));
+    }
+
     let names = providers.into_iter().map(|it| it.name).reduce(|all, name| format!("{all}, {name}"));
     Err(Failure::new(format!(
         "there is no provider {provider}: this cluster has {}",
@@ -132,19 +188,25 @@ async fn is_managed(controller: &Client, app: &str) -> Result<bool, Failure> {
     Ok(controller.attachments(app).await?.is_some() && controller.app(app).await?.is_some_and(|app| !app.is_system()))
 }
 
-async fn add(controller: &Client, app: &str, provider: &str, name: &str) -> Result<(), Failure> {
+async fn add(
+    controller: &Client,
+    app: &str,
+    provider: &str,
+    name: &str,
+    options: &ResourceOptions,
+) -> Result<(), Failure> {
     check_provider(controller, provider).await?;
     if !name.is_empty() {
         attachments(controller, app).await?;
     }
-    let resource = controller.add_resource(app, provider, name).await?;
+    let resource = provision(controller, app, provider, name, options).await?;
     let release = deploy_attachment(controller, app, &resource).await?;
     output::message(&format!("Created resource {} and release {release}.", resource.id));
     explain(controller, app, &resource).await
 }
 
-async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> Result<(), Failure> {
-    attachments(controller, app).await?;
+/// Finds a resource by its id, as `APP/NAME`, or as the only main resource of an app.
+async fn find_anywhere(controller: &Client, reference: &str) -> Result<Resource, Failure> {
     let by_id = controller.all_resources().await?.into_iter().find(|resource| resource.id == reference);
     let resource = match (by_id, reference.split_once('/')) {
         (Some(resource), _) => resource,
@@ -156,7 +218,12 @@ async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> 
                 .resource
         }
     };
+    Ok(resource)
+}
 
+async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> Result<(), Failure> {
+    attachments(controller, app).await?;
+    let resource = find_anywhere(controller, reference).await?;
     controller.attach_resource(app, &resource, name, false).await?;
     let release = deploy_attachment(controller, app, &resource).await?;
     output::message(&format!("Attached resource {}, created release {release}.", resource.id));

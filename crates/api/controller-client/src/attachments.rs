@@ -1,7 +1,7 @@
 //! Requests about the resources that are attached to an app.
 
 use flynn_http_client::{ClientError, path_segment};
-use flynn_types::controller::{Resource, ResourceAttachment, ResourceReq};
+use flynn_types::controller::{Resource, ResourceAttachment};
 use http::Method;
 
 use crate::Client;
@@ -16,9 +16,7 @@ impl Client {
 
     /// Provisions a resource and attaches it. With an empty name, the controller decides.
     pub async fn add_resource(&self, app: &str, provider: &str, name: &str) -> Result<Resource, ClientError> {
-        let query = if name.is_empty() { String::new() } else { format!("?as={}", path_segment(name)) };
-        let path = format!("/providers/{}/resources{query}", path_segment(provider));
-        self.http.send_json(Method::POST, &path, &ResourceReq { apps: vec![app.to_owned()], config: None }).await
+        self.add_resource_with(app, provider, name, &Default::default()).await
     }
 
     /// Attaches a resource, or changes its attachment. An empty name leaves the name as it is.

@@ -161,7 +161,7 @@ impl Client {
     /// Provisions a resource.
     pub async fn create_resource(&self, provider: &str, request: &ResourceReq) -> Result<Resource, ClientError> {
         let path = format!("/providers/{}/resources", path_segment(provider));
-        self.http.send_json(Method::POST, &path, request).await
+        self.http.clone().with_timeout(crate::instances::COPY_TIMEOUT).send_json(Method::POST, &path, request).await
     }
 
     pub async fn app_volumes(&self, app: &str) -> Result<Vec<Volume>, ClientError> {

@@ -19,6 +19,7 @@ mod deployment;
 mod endpoints;
 mod feed;
 mod history;
+mod instances;
 mod last_output;
 mod manage;
 mod monitoring;

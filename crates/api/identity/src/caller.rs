@@ -3,6 +3,7 @@
 use std::fmt;
 
 use flynn_catalogue::{Catalogue, Grant, Right};
+use flynn_types::engine::InstanceName;
 use flynn_types::host::JobIdentity;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,9 @@ impl From<JobIdentity> for Caller {
         if !job.is_trusted {
             return Self::AppJob(job.app_name);
         }
+        if let Some(name) = InstanceName::parse(&job.app_name) {
+            return Self::Component(Grant::of_instance(name));
+        }
         match Catalogue::own().component(&job.app_name) {
             Some(component) => Self::Component(component.grant(&job.process_type)),
             None => Self::SystemApp,
@@ -89,6 +93,7 @@ mod tests {
             ("controller", "web", true, false),
             ("controller", "", true, false),
             ("gitreceive", "worker", true, false),
+            ("flynn-postgres-17", "postgres", true, false),
             ("controller", "worker", false, false),
             ("shop", "web", false, false),
         ] {

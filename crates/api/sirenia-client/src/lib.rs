@@ -6,6 +6,10 @@
 
 #![forbid(unsafe_code)]
 
+mod tenant;
+
+pub use tenant::TenantClient;
+
 use std::time::Duration;
 
 use flynn_http_client::{ClientError, path_segment};

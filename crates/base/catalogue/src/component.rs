@@ -66,8 +66,8 @@ impl Component {
 
     pub fn grant(&'static self, process_type: &str) -> Grant {
         match self.declaration.processes.get(process_type) {
-            Some(process) => Grant { service: Some(&process.spec.service), rights: &process.rights },
-            None => Grant { service: self.one_off.service.as_deref(), rights: &self.one_off.rights },
+            Some(process) => Grant { service: Some(&process.spec.service), instance: None, rights: &process.rights },
+            None => Grant { service: self.one_off.service.as_deref(), instance: None, rights: &self.one_off.rights },
         }
     }
 

@@ -11,6 +11,7 @@
 mod catalogue;
 mod component;
 mod declaration;
+mod instance;
 mod rights;
 
 pub use catalogue::{Catalogue, CatalogueError, STANDARD};

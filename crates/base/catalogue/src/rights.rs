@@ -1,5 +1,6 @@
 //! The rights of components in the internal APIs.
 
+use flynn_types::engine::InstanceName;
 use serde::Deserialize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -39,18 +40,24 @@ pub enum Right {
 pub struct Grant {
     /// The one service of the platform that the job may change in discovery.
     pub service: Option<&'static str>,
+    /// Takes the place of `service` for the peer of a database instance.
+    pub instance: Option<InstanceName>,
     pub rights: &'static [Right],
 }
 
 impl Grant {
     /// For a job of the platform that cannot be identified any further, such as a component on another host.
-    pub const NONE: Self = Self { service: None, rights: &[] };
+    pub const NONE: Self = Self { service: None, instance: None, rights: &[] };
 
     /// Returns the name under which the job calls the controller.
     pub fn controller_identity(self) -> Option<&'static str> {
         let names =
             [(Right::ActAsWorker, "worker"), (Right::ActAsReceiver, "gitreceive"), (Right::ActAsStatus, "status")];
         names.into_iter().find_map(|(right, name)| self.has(right).then_some(name))
+    }
+
+    pub fn owns_service(self, service: &str) -> bool {
+        self.service == Some(service) || (self.instance.is_some() && self.instance == InstanceName::parse(service))
     }
 
     pub fn has(self, right: Right) -> bool {

@@ -1,12 +1,15 @@
 //! The self-issued certificate of a cluster's domain. [`issue`] creates one, and clients verify it by its [`pin`].
 //!
-//! **Invariant:** the certificate authority's key is discarded at once, so it can never sign anything else.
+//! **Invariant:** the key of that certificate's authority is discarded at once, so it can never sign anything else.
+//!
+//! Database servers come and go, so their [`Authority`] lasts. Only the cluster's own jobs trust it.
 
 #![forbid(unsafe_code)]
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chrono::{Datelike as _, Utc};
 use flynn_types::controller::TlsCert;
+use flynn_types::secret::Secret;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -16,6 +19,9 @@ use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 
 const VALIDITY_YEARS: i32 = 5;
+/// Nothing renews the certificates of database servers, so they outlive their cluster.
+const DATABASE_VALIDITY_YEARS: i32 = 50;
+const DATABASE_AUTHORITY: &str = "Flynn Database CA";
 const ORGANISATION: &str = "Flynn";
 
 /// Why there is no certificate.
@@ -34,6 +40,31 @@ pub fn issue(hosts: &[String]) -> Result<TlsCert, CertificateError> {
     Ok(TlsCert { ca_cert, cert, pin, key })
 }
 
+/// Signs the certificates of a cluster's database servers. Both fields are PEM.
+pub struct Authority {
+    pub certificate: String,
+    pub key: Secret,
+}
+
+impl Authority {
+    pub fn generate() -> Result<Self, CertificateError> {
+        let failed = |err| CertificateError::Issue { hosts: DATABASE_AUTHORITY.to_owned(), err };
+        let key = KeyPair::generate().map_err(failed)?;
+        let params = authority_params(DATABASE_AUTHORITY, DATABASE_VALIDITY_YEARS).map_err(failed)?;
+        Ok(Self { certificate: params.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem().into() })
+    }
+
+    pub fn issue(&self, host: &str) -> Result<TlsCert, CertificateError> {
+        let failed = |err| CertificateError::Issue { hosts: host.to_owned(), err };
+        let own_key = KeyPair::from_pem(self.key.expose()).map_err(failed)?;
+        let params = authority_params(DATABASE_AUTHORITY, DATABASE_VALIDITY_YEARS).map_err(failed)?;
+
+        let issuer = Issuer::from_params(&params, &own_key);
+        let (cert, key) = sign(&issuer, &[host.to_owned()], DATABASE_VALIDITY_YEARS).map_err(failed)?;
+        Ok(TlsCert { ca_cert: self.certificate.clone(), pin: pin(&cert)?, cert, key })
+    }
+}
+
 /// Returns the pin of a PEM certificate chain: base64 of the SHA-256 of its leaf.
 pub fn pin(cert: &str) -> Result<String, CertificateError> {
     let leaf = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(CertificateError::Read)?;
@@ -43,21 +74,29 @@ pub fn pin(cert: &str) -> Result<String, CertificateError> {
 /// Elliptic curve keys (P-256): a handshake takes a tenth of the work that one of RSA takes.
 fn make(hosts: &[String]) -> Result<(String, String, String), rcgen::Error> {
     let ca_key = KeyPair::generate()?;
-    let mut ca = params(&[], "Flynn Ephemeral CA")?;
-    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca_cert = ca.self_signed(&ca_key)?.pem();
-    let issuer = Issuer::from_params(&ca, &ca_key);
+    let ca = authority_params("Flynn Ephemeral CA", VALIDITY_YEARS)?;
+    let (cert, key) = sign(&Issuer::from_params(&ca, &ca_key), hosts, VALIDITY_YEARS)?;
+    Ok((ca.self_signed(&ca_key)?.pem(), cert, key))
+}
+
+/// Returns a server's certificate and its key.
+fn sign(issuer: &Issuer<'_, &KeyPair>, hosts: &[String], years: i32) -> Result<(String, String), rcgen::Error> {
     let key = KeyPair::generate()?;
-    let mut leaf = params(hosts, hosts.first().map_or("", String::as_str))?;
+    let mut leaf = params(hosts, hosts.first().map_or("", String::as_str), years)?;
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     leaf.use_authority_key_identifier_extension = true;
-    let cert = leaf.signed_by(&key, &issuer)?.pem();
-    Ok((ca_cert, cert, key.serialize_pem()))
+    Ok((leaf.signed_by(&key, issuer)?.pem(), key.serialize_pem()))
 }
 
-fn params(hosts: &[String], name: &str) -> Result<CertificateParams, rcgen::Error> {
+fn authority_params(name: &str, years: i32) -> Result<CertificateParams, rcgen::Error> {
+    let mut ca = params(&[], name, years)?;
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(ca)
+}
+
+fn params(hosts: &[String], name: &str, years: i32) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(hosts.to_vec())?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, ORGANISATION);
@@ -66,7 +105,7 @@ fn params(hosts: &[String], name: &str) -> Result<CertificateParams, rcgen::Erro
     let from = Utc::now() - chrono::Duration::days(1);
     let to = Utc::now();
     params.not_before = date_time_ymd(from.year(), byte(from.month()), byte(from.day()));
-    params.not_after = date_time_ymd(to.year() + VALIDITY_YEARS, byte(to.month()), byte(to.day().min(28)));
+    params.not_after = date_time_ymd(to.year() + years, byte(to.month()), byte(to.day().min(28)));
     Ok(params)
 }
 

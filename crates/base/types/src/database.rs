@@ -78,7 +78,9 @@ impl ReachedLimit {
                 format!("sort fewer rows at once; if the disks have room, type flynn -a {app} pg limit temp_files=SIZE")
             }
             Self::Memory => {
-                "run fewer large queries at once, or type flynn -a postgres limit set postgres memory=SIZE".to_owned()
+                format!(
+                    "run fewer large queries at once, or type flynn -a {app} resource move postgres --dedicated --memory SIZE"
+                )
             }
             Self::Unknown => format!("see flynn -a {app} pg info with a newer client"),
         }

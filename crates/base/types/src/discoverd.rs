@@ -53,6 +53,8 @@ pub struct ControllerMeta {
 
 pub fn is_platform_service(name: &str) -> bool {
     PLATFORM_SERVICES.contains(&name)
+        || name == crate::engine::DATABASES
+        || crate::engine::InstanceName::parse(name).is_some()
 }
 
 /// Key in instance metadata under which a controller publishes its API key to the platform.

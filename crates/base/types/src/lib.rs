@@ -21,6 +21,7 @@ pub mod build;
 pub mod controller;
 pub mod database;
 pub mod discoverd;
+pub mod engine;
 pub mod error;
 pub mod host;
 pub mod id;

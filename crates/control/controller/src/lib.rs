@@ -25,6 +25,7 @@ mod events;
 mod history;
 mod hosts;
 mod input;
+mod instances;
 mod login;
 mod metrics;
 mod names;

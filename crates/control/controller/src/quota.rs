@@ -22,7 +22,10 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    pub(crate) const DATABASE: Self = Self { memory_bytes: 0, jobs: 0, databases: 1, omni_jobs: 0 };
+    /// The memory of a dedicated instance counts once, however many peers it has.
+    pub(crate) fn of_database(memory_bytes: i64) -> Self {
+        Self { memory_bytes, databases: 1, ..Self::default() }
+    }
 
     pub(crate) fn of_job(resources: &Resources) -> Self {
         let limit = resources.0.get(&ResourceType::Memory).and_then(|memory| memory.limit);

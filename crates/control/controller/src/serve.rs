@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::database::{self, Change, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
 use crate::state::ApiState;
-use crate::{api, builds, cron, login, notify, service_meta, store};
+use crate::{api, builds, cron, instances, login, notify, service_meta, store};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -76,6 +76,7 @@ pub async fn serve(
     state.tasks.spawn(notify::run(state.clone(), discovery.clone()));
     let router = login::in_front_of(api::router(state.clone()), state.clone());
     let address = listener.local_addr()?;
+    let _keeping_instances = AbortOnDropHandle::new(tokio::spawn(instances::start(state.clone(), address)));
     let registration = discovery.map(|discovery| register(&discovery, address));
     info!(%address, "listening");
     let heartbeats = &["/acme/lease"];

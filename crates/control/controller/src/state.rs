@@ -34,6 +34,7 @@ pub(crate) struct Inner {
     pub(crate) schedules_changed: tokio::sync::Notify,
     /// Wakes the task that hands queued builds to receivers.
     pub(crate) builds_changed: tokio::sync::Notify,
+    pub(crate) instances: crate::instances::Shared,
     pub(crate) recent_requests: crate::metrics::RecentRequests,
     pub(crate) shutdown: CancellationToken,
     /// Work that continues after its client disconnects. Shutdown waits for it.
@@ -69,6 +70,7 @@ impl ApiState {
             services_changed: Default::default(),
             schedules_changed: Default::default(),
             builds_changed: Default::default(),
+            instances: Default::default(),
             recent_requests: Default::default(),
             shutdown,
             tasks,

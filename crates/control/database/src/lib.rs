@@ -18,6 +18,7 @@ mod migrate;
 mod options;
 pub mod owners;
 mod pool;
+pub mod saved_dumps;
 pub mod tasks;
 
 pub use liveness::connect;

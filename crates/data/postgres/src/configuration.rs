@@ -137,14 +137,15 @@ impl Configuration<'_> {
     }
 
     /// Renders `pg_hba.conf`. The method `md5` uses SCRAM for passwords that are stored as SCRAM verifiers.
-    pub(crate) fn pg_hba_conf(&self) -> String {
+    pub(crate) fn pg_hba_conf(&self, is_closed: bool) -> String {
         let own = if self.listen.is_unspecified() { "127.0.0.1".parse().unwrap_or(self.listen) } else { self.listen };
         let bits = if own.is_ipv4() { 32 } else { 128 };
         let mut text = String::from("# TYPE DATABASE USER ADDRESS METHOD\nhost all postgres 127.0.0.1/32 trust\n");
         if own.to_string() != "127.0.0.1" {
             let _ = writeln!(text, "host all postgres {own}/{bits} trust");
         }
-        text.push_str("host all all all md5\nhost replication flynn all md5\n");
+        text.push_str(if is_closed { "host all all all reject\n" } else { "host all all all md5\n" });
+        text.push_str("host replication flynn all md5\n");
         text
     }
 }

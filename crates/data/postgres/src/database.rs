@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_sirenia::FenceFailure;
+use flynn_types::controller::TlsCert;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Tunables};
 use parking_lot::Mutex;
@@ -64,6 +65,10 @@ pub struct Settings {
     pub password: Passwords,
     /// The account that runs the server, if not the user of this process.
     pub account: Option<Account>,
+    /// From the cluster's authority. Without it, the server signs its own.
+    pub certificate: Option<TlsCert>,
+    /// The memory of a server that has a single tenant, and so gets larger caches.
+    pub dedicated_memory: Option<u64>,
 }
 
 /// A PostgreSQL server as a database that [`flynn_sirenia::Peer`] drives.
@@ -72,6 +77,7 @@ pub struct Postgres {
     pub(crate) id: PeerId,
     pub(crate) key: IdKey,
     pub(crate) volume_dir: VolumeDir,
+    /// The newest ones, which can also read from servers of older versions.
     pub(crate) programs: Programs,
     server: Mutex<Option<Arc<Server>>>,
     /// Locked by every operation that changes the server.
@@ -88,6 +94,8 @@ pub(crate) struct ServerState {
     pub(crate) applied: Option<Config>,
     /// The current mode, or `None` if it is uncertain.
     pub(crate) mode: Option<Mode>,
+    /// Only this peer and its standby may connect.
+    pub(crate) is_closed: bool,
     tunables: Tunables,
     /// The primary's limits when the server started as a standby.
     limits: Limits,
@@ -158,7 +166,7 @@ impl Postgres {
         server.filter(|server| server.is_running())
     }
 
-    fn local_options(&self) -> PgConnectOptions {
+    pub(crate) fn local_options(&self) -> PgConnectOptions {
         let any = self.settings.listen.is_unspecified();
         let host = if any { IpAddr::from([127, 0, 0, 1]) } else { self.settings.listen };
         options(&host.to_string(), self.settings.port).username("postgres")
@@ -216,17 +224,28 @@ impl Postgres {
         Ok(())
     }
 
+    fn programs_of_data(&self) -> Result<Programs, PostgresError> {
+        let version = self.volume_dir.version().ok_or(PostgresError::DatabaseLost)?;
+        Ok(Programs::of_version(version, self.settings.account)?)
+    }
+
     async fn start_server(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
         self.write_configuration(state, mode)?;
-        crate::tls::write_certificate(&self.volume_dir)?;
-        let server = Arc::new(Server::spawn(&self.programs, &self.volume_dir, self.crashed.clone())?);
+        crate::tls::write_certificate(&self.volume_dir, self.settings.certificate.as_ref())?;
+        let server = Arc::new(Server::spawn(
+            &self.programs_of_data()?,
+            &self.volume_dir,
+            &self.volume_dir.database(),
+            self.crashed.clone(),
+        )?);
         *self.server.lock() = Some(server.clone());
         Ok(server.wait_until_ready().await?)
     }
 
     /// Reads the primary's limits from the local control file. Returns `None` if the server was writing the file.
     async fn limits(&self) -> Result<Option<Limits>, PostgresError> {
-        let read = self.programs.run("pg_controldata", |command| {
+        let programs = self.programs_of_data()?;
+        let read = programs.run("pg_controldata", |command| {
             command.arg(self.volume_dir.database());
         });
         let output = read.await?;
@@ -284,7 +303,7 @@ impl Postgres {
         state.revision += 1;
         let configuration = self.configuration(state, mode, &state.limits);
         let at = |name: &str| self.volume_dir.database().join(name);
-        self.volume_dir.write_unsynced(&at("pg_hba.conf"), &configuration.pg_hba_conf())?;
+        self.volume_dir.write_unsynced(&at("pg_hba.conf"), &configuration.pg_hba_conf(state.is_closed))?;
         // This file overrides ours, so an `ALTER SYSTEM` could disable the settings that protect commits.
         self.volume_dir.write_unsynced(&at("postgresql.auto.conf"), "")?;
         self.volume_dir.write_unsynced(&at("postgresql.conf"), &configuration.postgresql_conf())?;
@@ -319,7 +338,10 @@ impl Postgres {
 
     async fn apply(&self, config: &Config) -> Result<(), PostgresError> {
         let mut state = self.lock_state().await;
-        let desired = config.tunables.clone().unwrap_or_default();
+        let mut desired = config.tunables.clone().unwrap_or_default();
+        for (name, value) in tunables::cache_sizes(self.settings.dedicated_memory) {
+            desired.data.entry(name).or_insert(value);
+        }
         let tunables_changed = desired != state.tunables;
         if tunables_changed {
             for (name, value) in tunables::invalid(&desired.data) {

@@ -37,6 +37,8 @@ pub enum PostgresError {
          database"
     )]
     Full { free_mb: u64, needed_mb: u64 },
+    #[error("a copy of the databases needs {needed_mb} MB, but the disk has only {free_mb} MB left")]
+    NoRoomForCopy { free_mb: u64, needed_mb: u64 },
     #[error("change the volume's files")]
     Files(#[from] io::Error),
     #[error(transparent)]

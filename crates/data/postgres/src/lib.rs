@@ -18,6 +18,7 @@ mod error;
 mod limits;
 mod lsn;
 mod peer;
+mod pooler;
 mod primary;
 mod programs;
 pub mod provider;
@@ -26,8 +27,10 @@ mod server;
 mod setup;
 mod sql;
 mod standby;
+mod tenants;
 mod tls;
 mod tunables;
+pub mod upgrade;
 mod volume_dir;
 
 pub use account::Account;

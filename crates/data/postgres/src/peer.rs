@@ -1,11 +1,13 @@
 //! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
+use std::net::SocketAddr;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_identity::Rule;
-use flynn_sirenia::{Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api};
+use flynn_sirenia::{Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_types::engine::InstanceName;
 use flynn_types::sirenia::{IdKey, Role};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +16,8 @@ use crate::database::{Postgres, Settings};
 use crate::error::PostgresError;
 use crate::lsn::WalPosition;
 use crate::quota::{self, Enforcer, Quotas};
-use crate::tunables;
+use crate::tenants::PostgresTenants;
+use crate::{pooler, tunables, upgrade};
 
 /// The instance metadata key that holds the peer's id.
 const ID_KEY: &str = "POSTGRES_ID";
@@ -53,19 +56,22 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         database.check_free_space()?; // before other peers depend on this one
     }
 
+    let pool_port = InstanceName::parse(&config.membership.service).and_then(|name| name.engine.pool_port);
+    let own_address = config.membership.instance.addr.parse::<SocketAddr>().ok();
+    let pool_address = own_address.zip(pool_port).map(|(own, port)| SocketAddr::new(own.ip(), port));
+    let mut default_tunables = tunables::defaults();
+    default_tunables.data.extend(tunables::cache_sizes(database.settings.dedicated_memory));
+
     let discovery = config.membership.discovery.clone();
     let has_data = database.has_data();
-    let server = LocalServer::<WalPosition> {
-        database: database.clone(),
-        files,
-        has_data,
-        key,
-        default_tunables: tunables::defaults(),
-    };
+    let server = LocalServer::<WalPosition> { database: database.clone(), files, has_data, key, default_tunables };
     let appliance = Appliance::join(config.membership, server).await?;
     let handle = appliance.handle();
     let enforcer = Arc::new(Enforcer::new(database.clone(), handle.clone(), discovery, config.quotas));
     let routes = quota::api::endpoints().into_routes(enforcer.clone(), appliance.identities());
+    let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone() });
+    let routes = routes.merge(tenants::endpoints().into_routes(manager, appliance.identities()));
+    let routes = routes.merge(upgrade::endpoints().into_routes(database.clone(), appliance.identities()));
 
     let monitor = async {
         tokio::select! {
@@ -73,6 +79,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             failed = database.monitor_standby() => failed.into(),
             failed = monitor_primary(&database, &handle) => failed.into(),
             never = enforcer.run() => match never {},
+            never = pooler::run(&database, &handle, pool_address) => match never {},
         }
     };
     appliance.serve(listener, routes, shutdown, monitor).await
@@ -82,6 +89,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
 pub fn rules() -> Vec<Rule> {
     let mut rules = api::rules::<WalPosition>();
     rules.extend(quota::api::endpoints().into_rules());
+    rules.extend(tenants::endpoints().into_rules());
+    rules.extend(upgrade::endpoints().into_rules());
     rules
 }
 

@@ -6,13 +6,12 @@ use flynn_sirenia::FenceFailure;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{ClusterState, Config};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::configuration::{AckPolicy, Mode};
 use crate::database::{POLL_INTERVAL, Postgres, ServerState};
 use crate::error::PostgresError;
 use crate::lsn::WalPosition;
-use crate::programs::ProgramError;
 use crate::setup;
 use crate::sql::{Sql, SqlError};
 
@@ -112,30 +111,8 @@ impl Postgres {
             return Err(PostgresError::EmptyVolume);
         }
         info!("making a new database");
-        self.volume_dir.remove_staging_dir()?;
-        let result = match self.initdb("en_US.UTF-8").await {
-            Err(ProgramError::Failed { stderr, .. }) if stderr.contains("invalid locale name") => {
-                warn!("there is no locale en_US.UTF-8: databases sort by bytes");
-                self.volume_dir.remove_staging_dir()?;
-                self.initdb("C.UTF-8").await
-            }
-            other => other,
-        };
-        result?;
+        setup::create_staging_database(&self.programs, &self.volume_dir).await?;
         Ok(self.volume_dir.install(false)?)
-    }
-
-    async fn initdb(&self, locale: &str) -> Result<String, ProgramError> {
-        let staging_dir = self.volume_dir.staging_dir();
-        let initdb = self.programs.run("initdb", |command| {
-            command.arg("--pgdata").arg(&staging_dir).args([
-                "--username=postgres",
-                "--encoding=UTF8",
-                "--no-instructions",
-            ]);
-            command.arg("--locale").arg(locale).args(["--auth=trust", "--data-checksums"]);
-        });
-        initdb.await
     }
 
     pub(crate) async fn accept_writes(&self) -> Result<(), PostgresError> {

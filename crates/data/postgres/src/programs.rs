@@ -18,6 +18,8 @@ const MAX_STDERR_LEN: usize = 2000;
 pub enum ProgramError {
     #[error("no PostgreSQL server is installed below {VERSIONS_DIR}")]
     Missing,
+    #[error("this image lacks PostgreSQL {0}")]
+    MissingVersion(u32),
     #[error("run {program}")]
     Start {
         program: &'static str,
@@ -42,6 +44,21 @@ impl Programs {
     /// Fails if PostgreSQL is not installed.
     pub fn newest(account: Option<Account>) -> Result<Self, ProgramError> {
         Self::newest_in(Path::new(VERSIONS_DIR), account)
+    }
+
+    /// # Errors
+    /// Fails if this major version is not installed.
+    pub fn of_version(version: u32, account: Option<Account>) -> Result<Self, ProgramError> {
+        let dir = Path::new(VERSIONS_DIR).join(format!("{version}/bin"));
+        if dir.join("postgres").exists() {
+            Ok(Self { dir, account })
+        } else {
+            Err(ProgramError::MissingVersion(version))
+        }
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     fn newest_in(versions: &Path, account: Option<Account>) -> Result<Self, ProgramError> {

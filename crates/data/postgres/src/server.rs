@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +47,7 @@ pub enum ServerError {
 #[derive(Debug)]
 pub(crate) struct Server {
     pid: Pid,
-    volume_dir: VolumeDir,
+    pid_file: PathBuf,
     exited: watch::Receiver<Option<ExitStatus>>,
     /// Whether an exit does not count as a crash, because the server was stopped or never became ready.
     exit_expected: Arc<AtomicBool>,
@@ -60,13 +60,15 @@ impl Server {
     pub(crate) fn spawn(
         programs: &Programs,
         volume_dir: &VolumeDir,
+        data_dir: &Path,
         crashed: watch::Sender<Option<ExitStatus>>,
     ) -> Result<Self, ServerError> {
         // We hold the volume's lock, so the pid file is stale. In a new container, its pid may belong to any process.
-        let _ = std::fs::remove_file(pid_file(volume_dir));
+        let pid_file = data_dir.join("postmaster.pid");
+        let _ = std::fs::remove_file(&pid_file);
         let lock: OwnedFd = volume_dir.lock().try_clone().map_err(ServerError::Spawn)?.into();
         let mut command = programs.command("postgres");
-        command.arg("-D").arg(volume_dir.database());
+        command.arg("-D").arg(data_dir);
         let mapping = FdMapping { parent_fd: lock, child_fd: LOCK_FD };
         command.fd_mappings(vec![mapping]).map_err(|err| ServerError::Spawn(io::Error::other(err)))?;
         let mut child = command.spawn().map_err(ServerError::Spawn)?;
@@ -82,7 +84,7 @@ impl Server {
             }
             exit_tx.send_replace(Some(status));
         });
-        Ok(Self { pid, volume_dir: volume_dir.clone(), exited, exit_expected, _wait: wait })
+        Ok(Self { pid, pid_file, exited, exit_expected, _wait: wait })
     }
 
     /// Returns the process id while the server accepts connections.
@@ -103,7 +105,7 @@ impl Server {
                 return Err(ServerError::Exited(status));
             }
             // Read the status from the pid file, because connection attempts would clutter the server's log.
-            let status = std::fs::read_to_string(pid_file(&self.volume_dir)).unwrap_or_default();
+            let status = std::fs::read_to_string(&self.pid_file).unwrap_or_default();
             if status.lines().nth(7).is_some_and(|word| word.trim() == "ready") {
                 self.exit_expected.store(false, Ordering::Release);
                 return Ok(());
@@ -132,8 +134,4 @@ impl Server {
         }
         Err(ServerError::StopTimeout)
     }
-}
-
-fn pid_file(volume_dir: &VolumeDir) -> PathBuf {
-    volume_dir.database().join("postmaster.pid")
 }

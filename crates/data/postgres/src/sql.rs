@@ -129,6 +129,11 @@ impl Sql {
         Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_one(&mut self.0).await?)
     }
 
+    pub(crate) async fn has_database(&mut self, name: &str) -> Result<bool, SqlError> {
+        let name = self.quote_literal(name).await?;
+        self.query_bool(&format!("SELECT EXISTS (SELECT FROM pg_database WHERE datname = {name})")).await
+    }
+
     pub(crate) async fn query_texts(&mut self, sql: &str) -> Result<Vec<String>, SqlError> {
         Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.0).await?)
     }
@@ -136,6 +141,10 @@ impl Sql {
     async fn lsn(&mut self, sql: &str) -> Result<Lsn, SqlError> {
         let text = self.query_text(sql).await?.unwrap_or_default();
         text.parse().map_err(|_| SqlError::UnexpectedResult(text))
+    }
+
+    pub(crate) async fn major_version(&mut self) -> Result<u32, SqlError> {
+        Ok((self.query_number("SHOW server_version_num").await? / 10_000) as u32)
     }
 
     pub(crate) async fn in_recovery(&mut self) -> Result<bool, SqlError> {

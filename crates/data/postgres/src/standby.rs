@@ -277,13 +277,22 @@ impl Postgres {
             if !is_streaming && self.settings.password.fallback.is_some() {
                 self.connect_to_upstream(&config).await?.close().await;
             }
-            if *stalled_polls < MAX_STALLED_POLLS {
+            if *stalled_polls < MAX_STALLED_POLLS && (is_streaming || !self.has_upstream_changed_version(&config).await)
+            {
                 return Ok(());
             }
         }
         *stalled_polls = 0;
         self.attach(state, &config).await?;
         self.ensure_downstream_slot(&config).await
+    }
+
+    /// Streaming cannot resume after that, and writes wait for the copy.
+    async fn has_upstream_changed_version(&self, config: &Config) -> bool {
+        let Ok(mut sql) = self.connect_to_upstream(config).await else { return false };
+        let version = sql.major_version().await;
+        sql.close().await;
+        version.is_ok_and(|version| Some(version) != self.volume_dir.version())
     }
 
     fn upstream<'a>(&self, config: &'a Config) -> Result<&'a Instance, PostgresError> {

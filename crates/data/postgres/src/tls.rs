@@ -1,17 +1,22 @@
-//! The server's certificate. It encrypts connections for clients that require TLS, and proves no identity: as on
-//! Heroku, clients connect with `sslmode=require`.
+//! The server's certificate. That of an instance comes from the cluster's authority. The platform's own server starts before there
+//! is such an authority, so its certificate only encrypts, and proves no identity.
 
 use std::io;
+
+use flynn_types::controller::TlsCert;
 
 use crate::volume_dir::VolumeDir;
 
 /// Both files are in the data directory. These are PostgreSQL's default names.
-const CERTIFICATE_FILE: &str = "server.crt";
-const KEY_FILE: &str = "server.key";
+pub(crate) const CERTIFICATE_FILE: &str = "server.crt";
+pub(crate) const KEY_FILE: &str = "server.key";
 
-/// Writes a new certificate and key. Call it before each start, to renew them and replace those copied from a peer.
-pub(crate) fn write_certificate(volume_dir: &VolumeDir) -> io::Result<()> {
-    let issued = flynn_certificate::issue(&["leader.postgres.discoverd".to_owned()]).map_err(io::Error::other)?;
+/// Call it before each start, to renew a certificate of our own and replace one that was copied from a peer.
+pub(crate) fn write_certificate(volume_dir: &VolumeDir, given: Option<&TlsCert>) -> io::Result<()> {
+    let issued = match given {
+        Some(given) => given.clone(),
+        None => flynn_certificate::issue(&["leader.postgres.discoverd".to_owned()]).map_err(io::Error::other)?,
+    };
     volume_dir.write(&volume_dir.database().join(KEY_FILE), &issued.key)?;
     volume_dir.write(&volume_dir.database().join(CERTIFICATE_FILE), &issued.cert)
 }

@@ -45,6 +45,13 @@ pub(crate) fn defaults() -> Tunables {
     Tunables { data, version: 0 }
 }
 
+/// Returns the defaults that differ for a dedicated server with this much memory.
+pub(crate) fn cache_sizes(memory_bytes: Option<u64>) -> Vec<(String, String)> {
+    let Some(megabytes) = memory_bytes.map(|bytes| bytes >> 20) else { return Vec::new() };
+    let sizes = [("shared_buffers", megabytes / 4), ("effective_cache_size", megabytes / 2)];
+    sizes.map(|(name, size)| (name.to_owned(), format!("{size}MB"))).into()
+}
+
 /// Returns the values to configure. An invalid value falls back to the default, because the server would reject the
 /// whole file.
 pub(crate) fn effective(desired: &BTreeMap<String, String>) -> impl Iterator<Item = (&'static str, &str)> {

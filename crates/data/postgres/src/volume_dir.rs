@@ -94,6 +94,11 @@ impl VolumeDir {
         self.database().join("PG_VERSION").exists()
     }
 
+    /// Returns the major version that wrote the database.
+    pub(crate) fn version(&self) -> Option<u32> {
+        fs::read_to_string(self.database().join("PG_VERSION")).ok()?.trim().parse().ok()
+    }
+
     /// Whether there ever was one.
     pub(crate) fn had_database(&self) -> bool {
         self.root.join(MARKER).exists()

@@ -47,7 +47,7 @@ use std::time::Duration;
 
 pub use appliance::{Appliance, ApplianceError, LocalServer, Membership};
 pub use declare::continue_alone;
-pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, Views};
+pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, PeerSnapshot, Views};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};
 pub use health::{Unhealthy, health};
 pub use machine::next;

@@ -137,6 +137,9 @@ impl Valkey {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
+        // The peer tries again in a moment.
+        crate::repair::cut_torn_tail(&self.settings.append_only_dir()).await?;
         Err(ValkeyError::Exited)
     }
 

@@ -18,6 +18,7 @@ mod database;
 mod error;
 mod monitor;
 mod peer;
+mod repair;
 mod settings;
 mod tenant;
 

@@ -78,22 +78,22 @@ pub async fn database_with_files(discovery: &Client) -> Result<Option<String>, B
     Ok(meta.and_then(|meta| meta.value).map(|meta| meta.database))
 }
 
-/// Runs `pg_dumpall` and writes its output, extended by the SQL in `appendix`, and by the files of the blob store if it has
+/// Runs `pg_dumpall` and writes its output, extended by the SQL that `appendix` writes, and by the files of the blob store if it has
 /// a `database`.
 ///
 /// # Errors
 /// Fails if anything is missing. `output` then lacks the trailer of a complete dump.
-pub async fn dump_with_files(
+pub async fn dump_with_files<W: AsyncWrite + Unpin>(
     pg_dumpall: Command,
     database: Option<&PgConnectOptions>,
-    appendix: &str,
-    output: &mut (impl AsyncWrite + Unpin),
+    appendix: impl AsyncFnOnce(&mut W) -> io::Result<()>,
+    output: &mut W,
 ) -> Result<(), BackupError> {
     match database {
         Some(database) => copy_dump_and_files(pg_dumpall, database, output).await?,
         None => copy_dump(pg_dumpall, output).await?,
     }
-    write(output, appendix).await?;
+    appendix(output).await.map_err(BackupError::Write)?;
     output.write_all(DUMP_TRAILER).await.map_err(BackupError::Write)?;
     output.flush().await.map_err(BackupError::Write)
 }

@@ -28,5 +28,6 @@ pub use config::HostConfig;
 pub use host::{DiskUsage, Host, HostComponents, HostResolver, Replacer};
 pub use jobs::NetworkSlot;
 pub use layers::LayerFetcher;
+pub use rootfs::database_authority_file;
 pub use settings::Settings;
 pub use store::{Database, StoreError};

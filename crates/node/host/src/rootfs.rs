@@ -3,10 +3,10 @@
 //! The tree comes from an image and is not trusted: every path is resolved inside it, so that a symbolic link to
 //! `/etc` in an image means the image's `/etc`.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags};
 
@@ -43,6 +43,24 @@ pub(crate) fn make_resolv_conf_mountable(root: &Path) -> io::Result<()> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     rustix::fs::openat(&etc, "resolv.conf", flags, Mode::from_raw_mode(0o644))?;
     Ok(())
+}
+
+/// While this file exists beside the containers' `resolv.conf`, each new job gets a copy of it.
+pub fn database_authority_file(resolv_conf: &Path) -> PathBuf {
+    resolv_conf.with_file_name("database-ca.crt")
+}
+
+/// An image's own file of that name stays.
+pub(crate) fn add_database_authority(root: &Path, certificate: &[u8]) -> io::Result<()> {
+    let etc = open_dir(&open_root(root)?, "etc")?;
+    let name = flynn_types::engine::AUTHORITY_PATH.trim_start_matches("/etc/");
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    let mut file = match rustix::fs::openat(&etc, name, flags, Mode::empty()) {
+        Err(rustix::io::Errno::EXIST) => return Ok(()),
+        opened => std::fs::File::from(opened?),
+    };
+    file.write_all(certificate)?;
+    file.set_permissions(std::fs::Permissions::from_mode(0o644))
 }
 
 /// Copies every regular file in `overrides` over the one of the same name in the tree's `/bin`, with its mode.

@@ -44,6 +44,8 @@ pub struct AppRules {
     pub destinations: BTreeSet<Ipv4Addr>,
     /// The jobs of the apps that are linked to it.
     pub callers: BTreeSet<Ipv4Addr>,
+    /// The servers of the database instances in which it has a resource.
+    pub databases: BTreeSet<SocketAddrV4>,
 }
 
 /// Keeps the tables in place.
@@ -163,9 +165,12 @@ fn bridged(lease: &Lease, rules: &IsolationRules) -> String {
     for (number, app) in rules.apps.iter().enumerate() {
         let destinations = set(&format!("destinations_{number}"), "ipv4_addr", &app.destinations);
         let callers = set(&format!("callers_{number}"), "ipv4_addr", &app.callers);
-        let accepted =
-            format!("ip daddr @destinations_{number} accept; ip protocol != tcp ip daddr @callers_{number} accept");
-        let _ = writeln!(chains, "{destinations}\n{callers}\nchain app_{number} {{ {accepted}; }}"); // cannot fail
+        let databases = endpoints(&format!("databases_{number}"), &app.databases);
+        let accepted = format!(
+            "ip daddr @destinations_{number} accept; ip protocol != tcp ip daddr @callers_{number} accept; \
+             ip daddr . tcp dport @databases_{number} accept"
+        );
+        let _ = writeln!(chains, "{destinations}\n{callers}\n{databases}\nchain app_{number} {{ {accepted}; }}"); // cannot fail
         jumps.extend(app.sources.iter().map(|source| format!("{source} : jump app_{number}")));
     }
     let by_app = if jumps.is_empty() { String::new() } else { format!("ip saddr vmap {{ {} }}", join(jumps)) };

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use flynn_archive::{Archive, Member};
 use flynn_types::controller::ExpandedFormation;
+use flynn_types::engine::IMAGE_OVERRIDE;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -127,6 +128,17 @@ impl Backup {
         let at = at.ok_or_else(|| {
             failure(format!("the manifest has no step {POSTGRES_STEP:?}, so nothing can be restored"))
         })?;
+        if let Some(name) = self.apps[POSTGRES_STEP].env.get(IMAGE_OVERRIDE) {
+            let image = steps
+                .iter()
+                .find(|step| step.id == format!("{name}-image"))
+                .and_then(|step| step.fields.get("artifact"));
+            let image = image
+                .cloned()
+                .ok_or_else(|| failure(format!("the backup needs the image {name}, which this release lacks")))?;
+            steps[at].fields.insert("artifacts".to_owned(), vec![image].into());
+        }
+
         let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
         let step = Step { id: RESTORE_STEP.into(), action: "restore".into(), fields };
         steps.insert(at + 1, step);

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use flynn_catalogue::Catalogue;
+use flynn_types::engine::ENGINES;
 use serde_json::Value;
 
 use crate::error::{Result, ResultExt as _, failure};
@@ -25,7 +26,7 @@ impl Manifest {
     /// Fails if the text is not a list of steps, a step lacks a unique id or a known action, or an image is missing.
     pub fn parse(text: &str, images: &Path) -> Result<Self> {
         let steps: Vec<Value> = serde_json::from_str(text).with_context(|| "read the bootstrap manifest".into())?;
-        let mut steps = components::expand(&steps, Catalogue::own())?;
+        let mut steps = components::expand(&steps, &without_absent_engines(images))?;
 
         let mut ids = std::collections::BTreeSet::new();
         let parsed = steps.iter_mut().map(|step| {
@@ -59,6 +60,17 @@ impl Manifest {
         self.steps.retain(|step| ids.contains(&step.id));
         Ok(self)
     }
+}
+
+/// A release may leave out the image of a database engine. The cluster then does not offer that engine.
+fn without_absent_engines(images: &Path) -> Catalogue {
+    let mut catalogue = Catalogue::own().clone();
+    for engine in ENGINES.iter().filter(|engine| !images.join(format!("{}.json", engine.image)).exists()) {
+        for component in &mut catalogue.components {
+            component.declaration.env.remove(&engine.image_variable());
+        }
+    }
+    catalogue
 }
 
 fn insert_images(value: &mut Value, images: &Path) -> Result<()> {

@@ -9,6 +9,7 @@ use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
 use flynn_types::controller::{ExpandedFormation, VolumeState};
 use flynn_types::discoverd::Instance;
+use flynn_types::engine::{DATABASES, Directory, InstanceName};
 use flynn_types::host::{ActiveJob, metadata};
 use flynn_types::resource::ResourceType;
 use flynn_types::roster;
@@ -117,17 +118,33 @@ impl Lifecycle {
         }
     }
 
-    /// Lets other peers take over if the host has the primary or the sync of PostgreSQL.
+    /// Returns the service and the process type of every database server, the platform's own one first.
+    pub async fn database_servers(&self) -> Result<Vec<(String, &'static str)>, LifecycleError> {
+        let directory = self.cluster.discoverd.document::<Directory>(DATABASES).read().await?;
+        let mut servers = vec![(POSTGRES.to_owned(), POSTGRES)];
+        for name in directory.into_iter().flat_map(|revision| revision.value.instances.into_keys()) {
+            servers.extend(InstanceName::parse(&name).map(|instance| (name, instance.engine.process)));
+        }
+        Ok(servers)
+    }
+
+    /// Lets other peers take over wherever the host has the primary or the sync of a database server.
     pub async fn hand_over_database(&self, host: &str) -> Result<(), LifecycleError> {
-        match self.writing_peer(host).await? {
-            Some(peer) => database::hand_over(&self.cluster.discoverd, POSTGRES, POSTGRES, &peer).await,
+        let handovers =
+            self.database_servers().await?.into_iter().map(|(service, kind)| self.hand_over(service, kind, host));
+        join_all(handovers).await.into_iter().collect()
+    }
+
+    async fn hand_over(&self, service: String, kind: &str, host: &str) -> Result<(), LifecycleError> {
+        match self.writing_peer(&service, kind, host).await? {
+            Some(peer) => database::hand_over(&self.cluster.discoverd, &service, kind, &peer).await,
             None => Ok(()),
         }
     }
 
-    /// Returns the host's peer of PostgreSQL if commits wait for it and another peer can take its place.
-    async fn writing_peer(&self, host: &str) -> Result<Option<Peer>, LifecycleError> {
-        let database = Database::observe(&self.cluster.discoverd, POSTGRES, POSTGRES).await?;
+    /// Returns the host's peer of a database server if commits wait for it and another peer can take its place.
+    async fn writing_peer(&self, service: &str, kind: &str, host: &str) -> Result<Option<Peer>, LifecycleError> {
+        let database = Database::observe(&self.cluster.discoverd, service, kind).await?;
         Ok(database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()).cloned())
     }
 
@@ -151,7 +168,7 @@ impl Lifecycle {
             if self.cluster.hosts().await?.iter().any(|host| host.is_draining()) {
                 return Ok(None);
             }
-            let Some(peer) = self.writing_peer(id).await? else { return Ok(None) };
+            let Some(peer) = self.writing_peer(POSTGRES, POSTGRES, id).await? else { return Ok(None) };
             database::hand_over(&self.cluster.discoverd, POSTGRES, POSTGRES, &peer).await?;
             host.stop_job(&peer.job).await?;
             Ok::<_, LifecycleError>(Some(format!("the {} of {POSTGRES} hands over", peer.role)))
@@ -169,9 +186,12 @@ impl Lifecycle {
     /// Whether discoverd alone shows that there is nothing to do, which spares controller and hosts the observation.
     pub(crate) async fn is_at_rest(&self) -> Result<bool, LifecycleError> {
         let roster = self.roster().await?;
-        let database = self.cluster.discoverd.document::<Option<ClusterState>>(POSTGRES).read().await?;
-        let lacks_peer =
-            database.and_then(|it| it.value).is_some_and(|state| !state.singleton && state.asyncs.is_empty());
+        let mut lacks_peer = false;
+        for (service, _) in self.database_servers().await? {
+            let database = self.cluster.discoverd.document::<Option<ClusterState>>(&service).read().await?;
+            lacks_peer |=
+                database.and_then(|it| it.value).is_some_and(|state| !state.singleton && state.asyncs.is_empty());
+        }
         let has_work =
             roster.absences.gone().next().is_some() || !roster.drains.is_empty() || roster.running_patch().is_some();
         Ok(!has_work && !lacks_peer && !self.cluster.hosts().await?.iter().any(is_busy))

@@ -9,6 +9,7 @@ use flynn_cluster_client::Host;
 use flynn_membership::Policy;
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_types::database::DatabaseUsage;
+use flynn_types::engine::{DATABASES, Directory};
 use flynn_types::error::with_causes;
 use flynn_types::notification::Topic;
 use flynn_types::report::Warning;
@@ -112,6 +113,14 @@ impl Lifecycle {
                 report.warn(format!("the database is unknown: {}", with_causes(&err)), "type flynn-host bootstrap")
             }
         }
+        let servers = self.database_servers().await?;
+        let mut instances = Vec::new();
+        for (service, kind) in &servers[1..] {
+            instances.push(Database::observe(&self.cluster.discoverd, service, kind));
+        }
+        for instance in join_all(instances).await.into_iter().flatten() {
+            report.warn_of_instance(&instance);
+        }
         report.warn_of_limits(&usages.unwrap_or_default());
         match records {
             Some(records) => report.add_records(records, Utc::now()),
@@ -124,8 +133,26 @@ impl Lifecycle {
         Ok(report)
     }
 
+    /// Only PostgreSQL's peers list the usage of all their tenants.
     async fn usages(&self) -> Option<Vec<DatabaseUsage>> {
-        let primary = PeerClient::of(&self.cluster.discoverd.leader(POSTGRES).await.ok()??).ok()?;
+        let directory = self.cluster.discoverd.document::<Directory>(DATABASES).read().await.ok()?;
+        let apps = directory.map(|revision| revision.value.apps).unwrap_or_default();
+        let mut queries = Vec::new();
+        for (service, kind) in self.database_servers().await.ok()? {
+            if kind == POSTGRES {
+                queries.push(self.usages_in(service));
+            }
+        }
+
+        let mut usages: Vec<_> = join_all(queries).await.into_iter().flatten().flatten().collect();
+        for usage in &mut usages {
+            usage.apps.extend(apps.get(&usage.role).cloned());
+        }
+        Some(usages)
+    }
+
+    async fn usages_in(&self, service: String) -> Option<Vec<DatabaseUsage>> {
+        let primary = PeerClient::of(&self.cluster.discoverd.leader(&service).await.ok()??).ok()?;
         tokio::time::timeout(QUERY_TIMEOUT, primary.usages()).await.ok()?.ok()
     }
 

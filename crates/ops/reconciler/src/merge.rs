@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use flynn_catalogue::{Component, Declaration, Variable};
 use flynn_types::controller::{ProcessType, Release};
+use flynn_types::engine::IMAGE_OVERRIDE;
 use serde_json::Value;
 
 use crate::Inputs;
@@ -13,7 +14,7 @@ pub(crate) fn upgraded(current: &Release, old: &Declaration, component: &Compone
     let new = &component.declaration;
     let mut release = current.clone();
     // A release of Flynn may leave an image out. The component then keeps the image that it has.
-    if let Some(id) = inputs.images.get(&component.image) {
+    if let Some(id) = inputs.images.get(current.env.get(IMAGE_OVERRIDE).unwrap_or(&component.image)) {
         release.artifact_ids = vec![id.clone()];
     }
 

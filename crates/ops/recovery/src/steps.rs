@@ -26,7 +26,11 @@ impl Survivor {
         retry(async || self.remove_lost_hosts().await).await?;
 
         report("making this host's database the only one");
-        retry(async || self.promote_database().await).await?;
+        retry(async || self.promote_database(POSTGRES).await).await?;
+        let instances = retry(async || self.surviving_instances().await).await?;
+        for (service, _) in &instances {
+            retry(async || self.promote_database(service).await).await?;
+        }
 
         report("starting the platform");
         let cluster = &self.cluster;
@@ -37,7 +41,10 @@ impl Survivor {
         report("giving up the data of the lost hosts");
         let losses = retry(async || self.losses().await).await?;
         retry(async || self.delete_files(&controller, &losses.files).await).await?;
-        retry(async || self.give_up_peers(&controller).await).await?;
+        retry(async || self.give_up_peers(&controller, POSTGRES, POSTGRES).await).await?;
+        for (service, kind) in &instances {
+            retry(async || self.give_up_peers(&controller, service, kind).await).await?;
+        }
 
         report("waiting until the cluster is healthy");
         retry(async || cluster.check_health().await.map_err(anyhow::Error::msg)).await?;
@@ -66,12 +73,26 @@ impl Survivor {
         Ok(())
     }
 
-    async fn promote_database(&self) -> anyhow::Result<()> {
+    /// Returns the database instances that have a peer here. The others stay down, and the status names them.
+    async fn surviving_instances(&self) -> anyhow::Result<Vec<(String, &'static str)>> {
+        let mut surviving = Vec::new();
+        for (service, kind) in
+            flynn_lifecycle::Lifecycle::new(self.cluster.clone()).database_servers().await?.split_off(1)
+        {
+            let state = self.cluster.discoverd.document::<ClusterState>(&service).read().await?;
+            if state.is_some_and(|state| self.own_peer(&state.value).is_some()) {
+                surviving.push((service, kind));
+            }
+        }
+        Ok(surviving)
+    }
+
+    async fn promote_database(&self, service: &str) -> anyhow::Result<()> {
         // A singleton that finds two other peers would take them for new hosts, and wait for them.
-        let registered = self.cluster.discoverd.instances(POSTGRES).await?;
+        let registered = self.cluster.discoverd.instances(service).await?;
         ensure!(registered.iter().all(|peer| self.runs(peer)), "peers of other hosts are still registered");
 
-        let document = self.cluster.discoverd.document::<ClusterState>(POSTGRES);
+        let document = self.cluster.discoverd.document::<ClusterState>(service);
         let state = document.read().await?.context("the database has no state")?;
         if !state.value.singleton {
             let (_, peer) = self.own_peer(&state.value).context("the database's state has no peer on this host")?;
@@ -99,25 +120,25 @@ impl Survivor {
     }
 
     /// Scales the database to one peer. `flynn cluster scale-out` later adds peers with new volumes.
-    async fn give_up_peers(&self, controller: &Controller) -> anyhow::Result<()> {
+    async fn give_up_peers(&self, controller: &Controller, service: &str, kind: &str) -> anyhow::Result<()> {
         // Until the scheduler has given up the lost peers, it might stop the survivor's instead.
-        let mut peers = controller.jobs(POSTGRES).await?;
-        peers.retain(|job| job.kind == POSTGRES && matches!(job.state, Some(JobState::Starting | JobState::Up)));
+        let mut peers = controller.jobs(service).await?;
+        peers.retain(|job| job.kind == kind && matches!(job.state, Some(JobState::Starting | JobState::Up)));
         let [peer] = &peers[..] else { anyhow::bail!("the controller lists {} running peers", peers.len()) };
         ensure!(peer.host_id == self.id, "the controller lists a peer on {}", peer.host_id);
 
         let mut formation =
-            controller.counts(POSTGRES, &peer.release_id).await?.context("the database has no formation")?;
-        if formation.processes.insert(POSTGRES.to_owned(), 1) != Some(1) {
+            controller.counts(service, &peer.release_id).await?.context("the database has no formation")?;
+        if formation.processes.insert(kind.to_owned(), 1) != Some(1) {
             controller.force_formation(&formation).await?;
         }
 
         // A job that still waits for its lost volume would start here with a new one.
-        let formation = controller.formation(POSTGRES, &peer.release_id).await?.unwrap_or_default();
+        let formation = controller.formation(service, &peer.release_id).await?.unwrap_or_default();
         ensure!(formation.pending_scale_request.is_none(), "the scheduler has not scaled the database yet");
-        for volume in controller.app_volumes(POSTGRES).await? {
+        for volume in controller.app_volumes(service).await? {
             if self.lost_hosts().contains(volume.host_id.as_str()) && volume.decommissioned_at.is_none() {
-                controller.decommission_volume(POSTGRES, &volume.id).await?;
+                controller.decommission_volume(service, &volume.id).await?;
             }
         }
         Ok(())

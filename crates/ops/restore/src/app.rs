@@ -22,6 +22,7 @@ use crate::database::Databases;
 use crate::error::{Error, Result, ResultExt as _, failure};
 use crate::saved::{Backup, SavedApp};
 use crate::scratch::Server;
+use crate::tenants::Tenants;
 use crate::{Cluster, UNFINISHED, files, report, routes};
 
 const MAX_CONCURRENT_COPIES: usize = 4;
@@ -35,6 +36,7 @@ const POSTGRES: &str = "postgres";
 pub(crate) struct Restore<'a> {
     saved: &'a Backup,
     databases: Databases<'a>,
+    tenants: Tenants<'a>,
     cluster: &'a Cluster,
     store: Blobstore,
     /// Files that could not be copied.
@@ -47,6 +49,7 @@ impl<'a> Restore<'a> {
         Ok(Self {
             saved,
             databases: Databases::new(server, &cluster.env)?,
+            tenants: Tenants { saved, server, cluster: &cluster.client, restored: Default::default() },
             cluster,
             store: Blobstore::new(DISCOVERED, key.map(String::as_str)),
             missing: Mutex::default(),
@@ -72,6 +75,7 @@ impl<'a> Restore<'a> {
     pub(crate) async fn app(&self, saved: &SavedApp) -> Result<String> {
         let client = &self.cluster.client;
         let name = &saved.app.name;
+        self.tenants.check(saved).await?;
         let current = client.app(name).await.with_context(|| format!("look for app {name}"))?;
         let is_new = current.is_none();
         let app = match current {
@@ -103,7 +107,11 @@ impl<'a> Restore<'a> {
                 self.databases.switch(loaded).await?;
             }
             for resource in saved.databases() {
-                self.record(saved, resource, &app).await?;
+                self.record(saved, POSTGRES, resource, &app).await?;
+            }
+            for (id, resource) in saved.tenants() {
+                self.record(saved, id.instance.engine.provider, resource, &app).await?;
+                self.tenants.restore(&id, resource).await?;
             }
             self.copy_app_files(&AppId::new(&saved.app.id), &AppId::new(&app.id)).await?;
             app_data::volume_mounts(client, saved, &app.id)
@@ -131,7 +139,9 @@ impl<'a> Restore<'a> {
         for loaded in &loaded {
             self.databases.drop_replaced(loaded).await?;
         }
-        let others = saved.resources.iter().filter(|(provider, _)| provider != POSTGRES);
+        let others = saved.resources.iter().filter(|(provider, resource)| {
+            provider != POSTGRES && saved.tenants().all(|(_, tenant)| tenant != resource)
+        });
         let others: Vec<_> = others.map(|(provider, _)| format!(", without its data of {provider}")).collect();
         Ok(format!("{}{}", if is_new { "restored" } else { "replaced" }, others.concat()))
     }
@@ -264,11 +274,11 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    async fn record(&self, saved: &SavedApp, resource: &Resource, app: &App) -> Result<()> {
+    async fn record(&self, saved: &SavedApp, provider: &str, resource: &Resource, app: &App) -> Result<()> {
         let client = &self.cluster.client;
         let recording = || format!("record the database of app {}", app.name);
-        let provider = client.provider(POSTGRES).await.with_context(recording)?;
-        let provider = provider.ok_or_else(|| failure("the cluster has no provider of PostgreSQL databases"))?;
+        let provider = client.provider(provider).await.with_context(recording)?;
+        let provider = provider.ok_or_else(|| failure("the cluster has no provider of such databases"))?;
         let new = Resource { provider_id: provider.id, apps: Vec::new(), created_at: None, ..resource.clone() };
         client.put_resource(&new).await.with_context(recording)?;
 

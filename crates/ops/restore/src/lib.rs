@@ -32,6 +32,7 @@ mod routes;
 mod saved;
 mod scratch;
 mod service;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

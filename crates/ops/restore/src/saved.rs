@@ -8,6 +8,7 @@ use flynn_controller_client::Client;
 use flynn_types::controller::{
     App, Formation, HistoryEntry, Release, Resource, ResourceAttachment, Schedule, VolumeMount,
 };
+use flynn_types::engine::TenantId;
 use flynn_types::image::Artifact;
 use flynn_types::router::{Route, RoutePolicy};
 
@@ -42,14 +43,24 @@ pub(crate) struct SavedApp {
 }
 
 impl SavedApp {
+    /// Returns the databases in the platform's own server.
     pub(crate) fn databases(&self) -> impl Iterator<Item = &Resource> {
-        self.resources.iter().filter(|(provider, _)| provider == POSTGRES).map(|(_, resource)| resource)
+        let databases =
+            self.resources.iter().filter(|(provider, _)| provider == POSTGRES).map(|(_, resource)| resource);
+        databases.filter(|resource| TenantId::parse(&resource.external_id).is_none())
+    }
+
+    /// Returns the resources in database instances.
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = (TenantId, &Resource)> {
+        self.resources.iter().filter_map(|(_, resource)| Some((TenantId::parse(&resource.external_id)?, resource)))
     }
 }
 
 /// The old cluster.
 pub(crate) struct Backup {
     pub(crate) domain: String,
+    /// The name of the controller's database.
+    pub(crate) database: String,
     /// Sorted by name. Excludes system apps, because each cluster has its own.
     pub(crate) apps: Vec<SavedApp>,
     pub(crate) files: Option<SavedFiles>,
@@ -86,7 +97,14 @@ impl Backup {
             }
         }
         apps.sort_by(|one, other| one.app.name.cmp(&other.app.name));
-        Ok(Self { domain: order.domain.clone(), apps, files, client, _controller: controller })
+        Ok(Self {
+            domain: order.domain.clone(),
+            database: order.database.clone(),
+            apps,
+            files,
+            client,
+            _controller: controller,
+        })
     }
 }
 

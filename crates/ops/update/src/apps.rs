@@ -3,6 +3,7 @@
 use flynn_catalogue::{Catalogue, Component};
 use flynn_controller_client::{Client, ClientError};
 use flynn_reconciler::{ArtifactIds, Inputs, Observed, plan};
+use flynn_types::engine::InstanceName;
 
 use crate::Update;
 use crate::plan::App;
@@ -17,19 +18,38 @@ pub(crate) async fn to_update(
 
     let mut apps = Vec::new();
     for component in &Catalogue::own().components {
-        let checkpoint = update.checkpoint(&component.name);
-        let observed = Observed::read(controller, &component.name, checkpoint).await?;
-        apps.push(App {
-            checkpoint: checkpoint.cloned().unwrap_or_else(|| observed.checkpoint(&component.name)),
-            change: plan::update(component, &observed, checkpoint, &inputs),
-            is_deploying: observed.is_deploying,
-            pending_probes: pending_probes(component, &observed),
-        });
+        let (app, observed) = next_step(controller, component, update, &inputs).await?;
+        apps.push(App { pending_probes: pending_probes(component, &observed), ..app });
+    }
+
+    // An instance without a release is still being created, from the images that the controller knows.
+    let instances = controller.apps().await?.into_iter().filter(|app| !app.release_id.is_empty());
+    for name in instances.filter_map(|app| InstanceName::of(&app)).collect::<Vec<_>>() {
+        apps.push(next_step(controller, &Component::of_instance(name), update, &inputs).await?.0);
     }
 
     // Programs of the earlier release would take a new component for an operator's system app, which has every right.
     apps.sort_by_key(|app| app.checkpoint.is_new);
     Ok(apps)
+}
+
+async fn next_step(
+    controller: &Client,
+    component: &Component,
+    update: &Update,
+    inputs: &Inputs,
+) -> Result<(App, Observed), ClientError> {
+    let checkpoint = update.checkpoint(&component.name);
+    let observed = Observed::read(controller, &component.name, checkpoint).await?;
+    // An instance that was deleted a moment ago must not come back.
+    let is_gone = observed.release.is_none() && InstanceName::parse(&component.name).is_some();
+    let app = App {
+        checkpoint: checkpoint.cloned().unwrap_or_else(|| observed.checkpoint(&component.name)),
+        change: plan::update(component, &observed, checkpoint, inputs).filter(|_| !is_gone),
+        is_deploying: observed.is_deploying,
+        pending_probes: Vec::new(),
+    };
+    Ok((app, observed))
 }
 
 /// Returns the components that the update has changed, the last one first.

@@ -68,7 +68,7 @@ async fn layers_in_use(controller: &Controller) -> Result<BTreeSet<String>, Clie
         artifacts.extend(formation.release.unwrap_or_default().artifact_ids);
     }
     for app in controller.apps().await? {
-        if Component::of(&app).is_none() {
+        if Component::of(&app).is_none() && flynn_types::engine::InstanceName::of(&app).is_none() {
             artifacts.extend(controller.releases(&app.id).await?.into_iter().flat_map(|release| release.artifact_ids));
         }
         artifacts.extend(controller.app_release(&app.id).await?.unwrap_or_default().artifact_ids);

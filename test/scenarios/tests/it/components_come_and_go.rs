@@ -49,7 +49,7 @@ pub(crate) fn the_greeter_runs_with_exactly_its_rights(platform: &Platform) {
         platform,
         "flynn-greeter",
         "web",
-        Grant { service: Some("flynn-greeter"), rights: &[Right::ReadLogs] },
+        Grant { instance: None, service: Some("flynn-greeter"), rights: &[Right::ReadLogs] },
     );
 
     // The registrations are incomplete, so an admitted one gets 400.

@@ -20,6 +20,7 @@ mod crashing_releases_are_replaced;
 mod daemons_are_replaced;
 mod daemons_die;
 mod daemons_freeze_and_clocks_jump;
+mod databases;
 mod databases_are_restored;
 mod databases_hand_over;
 mod disks_fill_up;

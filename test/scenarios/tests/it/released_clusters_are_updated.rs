@@ -84,6 +84,18 @@ fn tokens_and_accounts_are_available(repository: &Repository<'_>) {
     assert!(output.contains("4711") && !output.contains("PGPASSWORD"), "{output}");
 }
 
+/// The earlier client knows nothing of instances, and yet its backup holds their data.
+fn engines_are_available_and_backed_up(repository: &Repository<'_>) {
+    repository.run(
+        "flynn resource move postgres; ../old-flynn resource add redis; ../old-flynn redis redis-cli SET fish eel
+         ../old-flynn cluster backup -q --file ../engines.tar
+         ../old-flynn redis redis-cli DEL fish; ../old-flynn pg psql -- -c 'DROP TABLE orders'
+         ../old-flynn cluster restore -q -y --file ../engines.tar",
+    );
+    let read = "flynn redis redis-cli GET fish; flynn pg psql -- -c 'SELECT *, version() FROM orders'";
+    assert_contains(&repository.run(read), &["eel", "4711", "PostgreSQL 17"]);
+}
+
 fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
     repository.commit("index.html", content);
     repository.run("git push flynn main");
@@ -145,6 +157,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     .unwrap();
     deploy(&servers, &repository, "after");
     volumes_and_databases_are_adopted(&diary);
+    engines_are_available_and_backed_up(&repository);
     tokens_and_accounts_are_available(&repository);
     repository.run(
         "flynn create -r '' sample; flynn -a sample deploy example welcome

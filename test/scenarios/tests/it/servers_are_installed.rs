@@ -74,6 +74,7 @@ fn an_operator_installs_updates_pins_and_removes_flynn() {
     });
     assert!(load.failed.is_empty(), "{:?}", load.failed);
     assert_contains(&app.run("flynn pg psql -- -c 'TABLE orders'"), &["4711"]);
+    assert_contains(&app.run("flynn -a flynn-postgres-17 run flynn-system --version"), &[&SECOND[1..]]);
     deploy("second");
     assert_contains(&refused(&format!("flynn-host update --version {FIRST}")), &["may be unable to read"]);
 

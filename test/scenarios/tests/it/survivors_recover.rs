@@ -1,7 +1,7 @@
 //! Two of three hosts are gone for good.
 
 use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Platform, Report, User, busybox, server};
+use flynn_scenarios::{CHANGE_TIMEOUT, DatabaseApp, Platform, Report, User, busybox, server};
 use serde_json::json;
 
 use crate::hosts_come_and_go::wait_until_retired;
@@ -36,7 +36,7 @@ fn three_of_five_hosts() -> Platform {
     let args = vec!["--peer-ips".to_owned(), "10.99.0.11,10.99.0.12,10.99.0.13".to_owned()];
     let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
     let options = ClusterOptions { hosts: 5, daemon, start_daemons: false, ..ClusterOptions::default() };
-    let platform = Platform::on(Cluster::up(options).unwrap()).unwrap();
+    let platform = Platform::on(Cluster::up(options).unwrap()).unwrap().with_engines(DatabaseApp::IMAGES).unwrap();
     platform.cluster.hosts().skip(3).for_each(|host| host.kill().unwrap());
     platform.cluster.start_daemons().unwrap();
     platform.bootstrap().unwrap();
@@ -53,6 +53,12 @@ fn start_diary(platform: &Platform) {
     platform.scale(&app, &release, "web", 3).unwrap();
 }
 
+fn wait_until_instances_are_replicated(platform: &Platform, shop: &Repository<'_>) {
+    for name in shop.run("for engine in POSTGRES MYSQL REDIS; do flynn env get FLYNN_$engine; done").lines() {
+        wait_until(CHANGE_TIMEOUT, name, || platform.check_instance(name)).unwrap();
+    }
+}
+
 fn lose_all_but(role: Role) {
     let platform = three_of_five_hosts();
     let cluster = &platform.cluster;
@@ -66,6 +72,11 @@ fn lose_all_but(role: Role) {
     shop.commit("index.html", "before");
     shop.run("flynn create shop; flynn resource add postgres; git push flynn main");
     shop.run("flynn pg psql -- -c 'CREATE TABLE orders AS SELECT generate_series(1, 1000) n'");
+    shop.run(
+        "flynn resource add redis; flynn redis redis-cli SET n 7
+        flynn resource add mysql; flynn mysql console -- -e 'CREATE TABLE t AS SELECT 8 n'",
+    );
+    wait_until_instances_are_replicated(&platform, &shop);
     start_diary(&platform);
     leave_the_code_to_the_other_hosts(&shop, survivor);
     assert_contains(&shop.refused("flynn-host recover --yes"), &["nothing was changed", "still has a majority"]);
@@ -83,6 +94,8 @@ fn lose_all_but(role: Role) {
     shop.run(Report::wait_for_warning(survivor, "has a single peer").unwrap().command());
     Report::wait_until_replicated(survivor).unwrap();
     Report::wait_until_warning_is_gone(survivor, "has a single peer").unwrap();
+    wait_until_instances_are_replicated(&platform, &shop);
+    assert_eq!(shop.run("flynn redis redis-cli GET n; flynn mysql console -- -Ne 'SELECT n FROM t'"), "7\n8\n");
 
     // Together, the two would be a majority of the old cluster.
     for host in &lost {

@@ -21,6 +21,8 @@ pub(super) struct Directory {
     apps: BTreeMap<String, BTreeSet<Ipv4Addr>>,
     pub(super) receivers: BTreeSet<Ipv4Addr>,
     pub(super) build_endpoints: BTreeSet<SocketAddrV4>,
+    /// By app id. Hosts do not publish these, because each of them finds them in discovery.
+    pub(super) databases: BTreeMap<String, BTreeSet<SocketAddrV4>>,
 }
 
 /// Whether the job starts builds and serves them.
@@ -47,7 +49,7 @@ fn decode<T: FromStr>(text: &str) -> impl Iterator<Item = T> {
 impl Directory {
     pub(super) fn of(jobs: &[(Ipv4Addr, ActiveJob)], build_endpoints: BTreeSet<SocketAddrV4>) -> Self {
         let receivers = jobs.iter().filter(|(_, active)| is_receiver(&active.job)).map(|(ip, _)| *ip).collect();
-        Self { apps: by_app(jobs.iter()), receivers, build_endpoints }
+        Self { apps: by_app(jobs.iter()), receivers, build_endpoints, databases: BTreeMap::new() }
     }
 
     pub(super) fn to_meta(&self) -> BTreeMap<String, String> {
@@ -69,7 +71,7 @@ impl Directory {
         self
     }
 
-    /// Returns the rules for these jobs. An app with a single job and without links needs none.
+    /// Returns the rules for these jobs. An app with a single job and without links and databases needs none.
     pub(super) fn app_rules(&self, jobs: &[(Ipv4Addr, ActiveJob)], policy: &NetworkPolicy) -> Vec<AppRules> {
         let addresses =
             |apps: Vec<&String>| apps.into_iter().filter_map(|app| self.apps.get(app)).flatten().copied().collect();
@@ -77,9 +79,16 @@ impl Directory {
         let rules = local.into_iter().map(|(app, sources)| {
             let targets = policy.links.get(&app).into_iter().flatten().chain([&app]);
             let callers = policy.links.iter().filter(|(_, targets)| targets.contains(&app)).map(|(caller, _)| caller);
-            AppRules { sources, destinations: addresses(targets.collect()), callers: addresses(callers.collect()) }
+            AppRules {
+                sources,
+                destinations: addresses(targets.collect()),
+                callers: addresses(callers.collect()),
+                databases: self.databases.get(&app).cloned().unwrap_or_default(),
+            }
         });
-        rules.filter(|rules| rules.destinations.len() > 1 || !rules.callers.is_empty()).collect()
+        rules
+            .filter(|rules| rules.destinations.len() > 1 || !rules.callers.is_empty() || !rules.databases.is_empty())
+            .collect()
     }
 }
 
@@ -100,8 +109,14 @@ mod tests {
         assert_eq!(Directory::default().with(&there.to_meta()), there);
         let policy = NetworkPolicy { links: [("shop".into(), ["bank".into()].into())].into(), ..Default::default() };
         let rules = Directory::of(&here, BTreeSet::new()).with(&there.to_meta()).app_rules(&here, &policy);
-        let bank = AppRules { sources: ips(&[2]), destinations: ips(&[2]), callers: ips(&[4, 5]) };
-        let shop = AppRules { sources: ips(&[4]), destinations: ips(&[2, 4, 5]), callers: ips(&[]) };
+        let bank =
+            AppRules { sources: ips(&[2]), destinations: ips(&[2]), callers: ips(&[4, 5]), databases: BTreeSet::new() };
+        let shop = AppRules {
+            sources: ips(&[4]),
+            destinations: ips(&[2, 4, 5]),
+            callers: ips(&[]),
+            databases: BTreeSet::new(),
+        };
         assert_eq!(rules, [bank, shop]);
     }
 }

@@ -3,6 +3,7 @@
 use flynn_catalogue::{Catalogue, Component};
 use flynn_controller_client::Client;
 use flynn_types::controller::{Processes, Tags};
+use flynn_types::engine::{InstanceName, ResourceOptions};
 
 use crate::commands::scale;
 use crate::context::Context;
@@ -22,15 +23,27 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         let failure = Failure::new(format!("the cluster has {hosts} of {MIN_HOSTS} hosts"));
         return Err(failure.hint("start the others with --peer-ips and the address of the first"));
     }
-    let mut release = deploy::base(&controller, DATABASE).await?;
-    if release.env.insert("SINGLETON".to_owned(), "false".to_owned()).is_some_and(|before| before == "true") {
-        output::print_line("restarting the database, so that it accepts other peers")?;
-        deploy::create(&controller, DATABASE, release).await?;
-    }
+    accept_peers(&controller, DATABASE).await?;
     for component in Catalogue::own().active() {
         scale_up(&controller, component).await?;
     }
+    for name in controller.apps().await?.iter().filter_map(InstanceName::of) {
+        let component = Component::of_instance(name);
+        if !ResourceOptions::of_instance(name, &deploy::base(&controller, &component.name).await?).cache {
+            accept_peers(&controller, &component.name).await?;
+            scale_up(&controller, &component).await?;
+        }
+    }
     output::print_line("The cluster is replicated. `flynn-host status` shows when the database's peers have caught up.")
+}
+
+async fn accept_peers(controller: &Client, server: &str) -> Result<(), Failure> {
+    let mut release = deploy::base(controller, server).await?;
+    if release.env.insert("SINGLETON".to_owned(), "false".to_owned()).is_some_and(|before| before == "true") {
+        output::print_line("restarting the database, so that it accepts other peers")?;
+        deploy::create(controller, server, release).await?;
+    }
+    Ok(())
 }
 
 async fn scale_up(controller: &Client, component: &Component) -> Result<(), Failure> {

@@ -20,29 +20,41 @@ pub(in crate::commands) struct ArchivedDatabase {
     /// The environment variable that names the app that runs the database.
     variable: &'static str,
     /// The environment variables with the database's address, name and credentials.
-    tool_env: [&'static str; 4],
+    tool_env: &'static [&'static str],
 }
 
 /// In the order of the archive.
-pub(in crate::commands) const ARCHIVED_DATABASES: [ArchivedDatabase; 2] = [
+pub(in crate::commands) const ARCHIVED_DATABASES: [ArchivedDatabase; 4] = [
     ArchivedDatabase {
         member: "postgres.dump",
         provider: "postgres",
         variable: "FLYNN_POSTGRES",
-        tool_env: postgres::ENV_NAMES,
+        tool_env: &postgres::ENV_NAMES,
     },
     ArchivedDatabase {
         member: "mysql.dump",
         provider: "mysql",
         variable: "FLYNN_MYSQL",
-        tool_env: super::MYSQL_ENV_NAMES,
+        tool_env: &super::MYSQL_ENV_NAMES,
+    },
+    ArchivedDatabase {
+        member: "redis.dump",
+        provider: "redis",
+        variable: "FLYNN_REDIS",
+        tool_env: &["REDIS_PASSWORD"],
+    },
+    ArchivedDatabase {
+        member: "mongodb.dump",
+        provider: "mongodb",
+        variable: "FLYNN_MONGO",
+        tool_env: &super::MONGO_ENV_NAMES,
     },
 ];
 
 impl ArchivedDatabase {
     /// Whether an app with this environment has such a database.
     pub(in crate::commands) fn is_in(&self, env: &BTreeMap<String, String>) -> bool {
-        std::iter::once(&self.variable).chain(&self.tool_env).all(|name| env.contains_key(*name))
+        std::iter::once(&self.variable).chain(self.tool_env).all(|name| env.contains_key(*name))
     }
 
     async fn of<'a>(
@@ -51,7 +63,7 @@ impl ArchivedDatabase {
         app: &'a str,
         env: &BTreeMap<String, String>,
     ) -> Result<Database<'a>, Failure> {
-        Database::of(controller.clone(), app, env.clone(), self.variable, self.provider, &self.tool_env).await
+        Database::of(controller.clone(), app, env.clone(), self.variable, self.provider, self.tool_env).await
     }
 
     /// Dumps the database that `env` points to.
@@ -63,17 +75,18 @@ impl ArchivedDatabase {
         to: Sink,
     ) -> Result<(), Failure> {
         let database = self.of(controller, app, env).await?;
-        let job = if self.provider == "postgres" {
-            database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"])
-        } else {
-            database.job([
+        let job = match self.provider {
+            "postgres" => database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"]),
+            "redis" => database.job(database.redis_command("/bin/dump-flynn-redis")?),
+            "mongodb" => database.mongo_tool("/bin/dump-flynn-mongodb"),
+            _ => database.job([
                 "mysqldump",
                 "-h",
                 database.value("MYSQL_HOST")?,
                 "-u",
                 database.value("MYSQL_USER")?,
                 database.value("MYSQL_DATABASE")?,
-            ])
+            ]),
         };
         let dumped = attach::pipe(controller, app, job, Box::new(io::empty()), to).await;
         dumped.map_err(|failure| self.failed("creating", "dump", failure))
@@ -89,10 +102,11 @@ impl ArchivedDatabase {
         jobs: u16,
     ) -> Result<(), Failure> {
         let database = self.of(controller, app, env).await?;
-        let job = if self.provider == "postgres" {
-            NewJob { data: true, ..database.job(["bash", "-c", &postgres::restore_command(jobs)]) }
-        } else {
-            database.job(["mysql", "-u", database.value("MYSQL_USER")?, "-D", database.value("MYSQL_DATABASE")?])
+        let job = match self.provider {
+            "postgres" => NewJob { data: true, ..database.job(["bash", "-c", &postgres::restore_command(jobs)]) },
+            "redis" => database.job(database.redis_command("/bin/restore-flynn-redis")?),
+            "mongodb" => NewJob { data: true, ..database.mongo_tool("/bin/restore-flynn-mongodb") },
+            _ => database.job(["mysql", "-u", database.value("MYSQL_USER")?, "-D", database.value("MYSQL_DATABASE")?]),
         };
         let restored = attach::pipe(controller, app, job, dump, Box::new(io::sink())).await;
         restored.map_err(|failure| self.failed("restoring", "database", failure))

@@ -6,8 +6,9 @@ use std::path::Path;
 use flynn_backup::postgres::{DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
-use super::{Database, files, usage, with_arguments};
+use super::{Database, files, with_arguments};
 use crate::attach::Source;
+use crate::commands::resource::usage;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;

@@ -26,6 +26,8 @@ const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
 
 /// For requests that depend on hosts, providers or image stores.
 const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
+/// For requests that copy a whole database.
+const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) async fn admit(
     State((api, operations)): State<(ApiState, Arc<[Operation]>)>,
@@ -131,7 +133,11 @@ fn begin_entry(caller: &Caller, operation: &Operation, headers: &HeaderMap) {
 
 /// Returns the time limit for the response, or for the start of a stream.
 fn timeout_for(api: &ApiState, method: &Method, path: &str) -> Duration {
-    let waits_for_others = ["/jobs", "/artifacts", "/resources"].iter().any(|end| path.ends_with(end));
+    if (*method == Method::POST && path.ends_with("/resources")) || (*method == Method::PUT && path.ends_with("/dump"))
+    {
+        return COPY_TIMEOUT;
+    }
+    let waits_for_others = ["/jobs", "/artifacts"].iter().any(|end| path.ends_with(end));
     let deletes = *method == Method::DELETE && (path.contains("/resources/") || path.contains("/jobs/"));
     if (waits_for_others && *method == Method::POST) || deletes {
         LONG_REQUEST_TIMEOUT

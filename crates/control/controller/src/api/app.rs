@@ -181,10 +181,12 @@ fn check_system_flags(old: &App, new: &App) -> Result<()> {
 
 /// Clients and components find the platform's apps by name, also those that a cluster lacks.
 fn check_name_is_not_reserved(name: &str) -> Result<()> {
-    match flynn_catalogue::Catalogue::own().component(name) {
-        Some(_) => Err(invalid("name", format!("{name} belongs to the platform: choose another"))),
-        None => Ok(()),
+    if flynn_catalogue::Catalogue::own().component(name).is_some()
+        || flynn_types::engine::InstanceName::parse(name).is_some()
+    {
+        return Err(invalid("name", format!("{name} belongs to the platform: choose another")));
     }
+    Ok(())
 }
 
 /// Fails if the app's default domain would be invalid or belongs to another app.

@@ -215,7 +215,8 @@ struct Addresses {
 impl Addresses {
     async fn of_services(api: &ApiState, policy: &NetworkPolicy) -> Result<Self> {
         let mut cluster = Self::default();
-        for service in policy.open_services() {
+        let databases = store::instance::directory(&mut *api.sql().await?).await?;
+        for service in policy.open_services().chain(databases.instances.keys().map(String::as_str)) {
             let instances = discoverd(api)?.instances(service).await.unwrap_or_default();
             cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
         }

@@ -7,6 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use flynn_catalogue::Component;
 use flynn_types::controller::{App, Formation, Release, Resource, app_meta};
+use flynn_types::engine::InstanceName;
 use flynn_types::router::Route;
 use sqlx::PgConnection;
 
@@ -36,8 +37,9 @@ fn refusal(part: &Component, rule: &str) -> Error {
 
 impl PlatformGuard {
     /// Returns `None` for an app that needs no protection, such as one whose forced deletion the worker is carrying out.
-    async fn protected(self, sql: &mut PgConnection, app: &App) -> Result<Option<&'static Component>> {
-        let Some(part) = Component::of(app).filter(|part| part.is_required() && !self.is_forced) else {
+    async fn protected(self, sql: &mut PgConnection, app: &App) -> Result<Option<Component>> {
+        let part = Component::of(app).cloned().or_else(|| InstanceName::of(app).map(Component::of_instance));
+        let Some(part) = part.filter(|part| part.is_required() && !self.is_forced) else {
             return Ok(None);
         };
         Ok((!store::app::is_being_deleted(sql, app.uuid()?).await?).then_some(part))
@@ -45,7 +47,7 @@ impl PlatformGuard {
 
     pub(super) async fn check_deletion(self, sql: &mut PgConnection, app: &App) -> Result<()> {
         if let Some(part) = self.protected(sql, app).await? {
-            return Err(refusal(part, "must not be deleted"));
+            return Err(refusal(&part, "must not be deleted"));
         }
         // Not `is_system`: databases that providers create are system apps too, and are deleted routinely.
         if app.is_critical() && !self.is_forced {
@@ -62,7 +64,7 @@ impl PlatformGuard {
     ) -> Result<()> {
         match self.protected(sql, app).await? {
             Some(part) if meta.get(app_meta::SYSTEM) != app.meta.get(app_meta::SYSTEM) => {
-                Err(refusal(part, "must stay a system app"))
+                Err(refusal(&part, "must stay a system app"))
             }
             _ => Ok(()),
         }
@@ -75,7 +77,7 @@ impl PlatformGuard {
 
         // The client deploys a release without the variables before it deletes a database.
         if current.env.contains_key("PGDATABASE") && !new.env.contains_key("PGDATABASE") {
-            return Err(refusal(part, "needs its database"));
+            return Err(refusal(&part, "needs its database"));
         }
         for (name, process) in &part.declaration.processes {
             let provides_service = |release: &Release| {
@@ -83,7 +85,7 @@ impl PlatformGuard {
             };
             if provides_service(&current) && !provides_service(new) {
                 return Err(refusal(
-                    part,
+                    &part,
                     &format!("needs the process type {name} with the service {}", process.spec.service),
                 ));
             }
@@ -100,7 +102,7 @@ impl PlatformGuard {
         let Some(part) = self.protected(sql, app).await? else { return Ok(()) };
         let env = super::release::current_of(sql, app).await?.unwrap_or_default().env;
         if resource.env.get("PGDATABASE").is_some_and(|name| env.get("PGDATABASE") == Some(name)) {
-            return Err(refusal(part, "needs its database"));
+            return Err(refusal(&part, "needs its database"));
         }
         Ok(())
     }
@@ -125,7 +127,7 @@ impl PlatformGuard {
         if routes.iter().any(|other| other.id != route.id && other.service == route.service) {
             return Ok(());
         }
-        Err(refusal(part, "needs its route"))
+        Err(refusal(&part, "needs its route"))
     }
 
     /// Checks new counts and tags for the formation of a release. Process types that `update` omits stay as they are.
@@ -159,13 +161,13 @@ impl PlatformGuard {
                 && release.env.get("SINGLETON").is_none_or(|value| value != "true");
             let minimum = if is_replicated { process.replicas } else { 1 };
             if after < minimum.min(before) {
-                return Err(refusal(part, &format!("needs at least {name}={minimum}")));
+                return Err(refusal(&part, &format!("needs at least {name}={minimum}")));
             }
 
             if let Some(tags) = update.tags.get(name).filter(|tags| !tags.is_empty()) {
                 let hosts = hosts::all(api).await?;
                 if !hosts.iter().any(|host| tags.iter().all(|(key, value)| host.tags.get(key) == Some(value))) {
-                    return Err(refusal(part, &format!("needs a host with the tags of {name}")));
+                    return Err(refusal(&part, &format!("needs a host with the tags of {name}")));
                 }
             }
         }

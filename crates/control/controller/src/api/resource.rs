@@ -1,5 +1,6 @@
 //! Providers and resources.
 
+mod in_instance;
 mod provision;
 mod usage;
 
@@ -20,12 +21,14 @@ use crate::database::{Change, NewEvent};
 use crate::error::forbidden;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
+use crate::instances;
 use crate::state::ApiState;
 use crate::store::access::OwnedApp;
 use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
+        .merge(in_instance::endpoints())
         .get("/providers", Permission::AnyCaller, "All providers", list_providers)
         .post("/providers", Permission::Cluster, "Create a provider", create_provider)
         .request::<Provider>()
@@ -82,6 +85,7 @@ pub(super) fn endpoints() -> Endpoints {
 }
 
 async fn list_providers(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<Provider>>> {
+    instances::add_providers(&mut *api.sql().await?).await?;
     let providers = store::resource::providers(&mut *api.sql().await?).await?;
     Ok(Json(providers.into_iter().map(|provider| shown_to(&caller, provider)).collect()))
 }
@@ -91,6 +95,7 @@ async fn read_provider(
     caller: Caller,
     Path(provider): Path<String>,
 ) -> Result<Json<Provider>> {
+    instances::add_providers(&mut *api.sql().await?).await?;
     Ok(Json(shown_to(&caller, store::resource::get_provider(&mut *api.sql().await?, &provider).await?)))
 }
 
@@ -212,6 +217,9 @@ async fn store(
     apps: &[App],
     name: &str,
 ) -> Result<Resource> {
+    if !store::instance::cancel_removal(change.sql(), &new.external_id).await? {
+        return Err(ApiError::unavailable("this database is just being removed: try again in a minute").into());
+    }
     store::resource::upsert(change.sql(), id, store::parse_uuid(&provider.id)?, new).await.map_err(|err| {
         if err.is_constraint("resources_provider_id_external_id_key") {
             let text = format!("the provider's resource {:?} is recorded already", new.external_id);
@@ -242,6 +250,7 @@ async fn record(
     let apps = apps(&mut change, &input.apps).await?;
     let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &input, &apps, "").await?;
     change.commit().await?;
+    api.instances.wake();
     Ok(Json(stored))
 }
 
@@ -275,6 +284,7 @@ async fn attach(
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::Resource, &stored, &[app.id]);
     change.commit().await?;
+    api.instances.wake();
     Ok(Json(stored))
 }
 
@@ -296,6 +306,7 @@ async fn detach(
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::ResourceAppDeletion, &stored, &[app.id]);
     change.commit().await?;
+    api.instances.wake();
     Ok(Json(stored))
 }
 

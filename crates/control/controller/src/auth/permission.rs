@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_types::access::{Action, Role};
+use flynn_types::engine::InstanceName;
 
 use super::{Authorized, Caller};
 use crate::error::Result;
@@ -21,7 +22,8 @@ pub(crate) enum Permission {
     AnyCaller,
     /// Callers who may do this to `{app}`.
     App(Action),
-    /// Like `App`, but everybody gets to the system apps with these names. The handler limits what they can do there.
+    /// Like `App`, but everybody gets to the system apps with these names, and to database instances for reading.
+    /// The handler limits what they can do there.
     AppOrTool(Action, &'static [&'static str]),
     /// Callers who may do this to the app of the release `{id}`.
     Release(Action),
@@ -51,7 +53,8 @@ impl Permission {
             Self::App(action) | Self::AppOrTool(action, _) => {
                 let sql = &mut *api.sql().await?;
                 let owned = store::access::find(sql, &path["app"]).await?;
-                let is_tool = matches!(self, Self::AppOrTool(_, names) if names.contains(&&*owned.app.name));
+                let is_tool = matches!(self, Self::AppOrTool(_, names) if names.contains(&&*owned.app.name))
+                    || (matches!(self, Self::AppOrTool(Action::Read, _)) && InstanceName::of(&owned.app).is_some());
                 if caller.may(action, &owned) || !(is_tool && owned.app.is_system()) {
                     caller.require_on(sql, action, &owned).await?;
                 }

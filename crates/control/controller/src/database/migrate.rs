@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 14] = [
+const MIGRATIONS: [(i64, &str); 15] = [
     (1000, include_str!("../../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../../migrations/1002_limits.sql")),
@@ -21,6 +21,7 @@ const MIGRATIONS: [(i64, &str); 14] = [
     (1040, include_str!("../../migrations/1040_people.sql")),
     (1050, include_str!("../../migrations/1050_builds.sql")),
     (1051, include_str!("../../migrations/1051_notifications.sql")),
+    (1060, include_str!("../../migrations/1060_instances.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -19,7 +19,8 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 11] = [
+const TABLES: [Table; 12] = [
+    Table("database_authority", ("id", "uuid"), &["key"]),
     Table("repositories", ("id", "uuid"), &["private_key", "signing_key"]),
     Table("notification_channels", ("id", "uuid"), &["secret_target", "signing_key"]),
     Table("notification_settings", ("id", "uuid"), &["settings"]),

@@ -16,6 +16,7 @@ pub(crate) mod grant;
 pub(crate) mod health;
 pub(crate) mod history;
 mod id;
+pub(crate) mod instance;
 pub(crate) mod invitation;
 pub(crate) mod job;
 pub(crate) mod managed_certificate;

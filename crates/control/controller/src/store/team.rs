@@ -56,8 +56,15 @@ pub(crate) async fn usage(sql: &mut PgConnection, name: &str) -> Result<Amounts>
              jsonb_each_text(nullif(f.processes, 'null')) p
            WHERE f.deleted_at IS NULL
            UNION ALL SELECT 1, substring(meta->>$3 FROM '^[0-9]{1,19}$') FROM job_cache JOIN own USING (app_id)
-           WHERE coalesce(process_type, '') = '' AND state IN ('starting', 'up'))
-         SELECT least(coalesce(sum(count * coalesce(memory::numeric, $2)), 0), 9e18)::bigint, coalesce(sum(count), 0)::bigint,
+           WHERE coalesce(process_type, '') = '' AND state IN ('starting', 'up')),
+         dedicated AS (
+           SELECT coalesce(sum((p.value#>>'{resources,memory,limit}')::numeric), 0)
+           FROM apps a JOIN releases r USING (release_id), jsonb_each(nullif(r.processes, 'null')) p
+           WHERE a.deleted_at IS NULL AND a.name IN (
+             SELECT substring(external_id FROM '^/instances/(.*-[0-9a-f]{8})/')
+             FROM app_resources JOIN own USING (app_id) JOIN resources d USING (resource_id) WHERE d.deleted_at IS NULL))
+         SELECT least(coalesce(sum(count * coalesce(memory::numeric, $2)), 0) + (TABLE dedicated), 9e18)::bigint,
+           coalesce(sum(count), 0)::bigint,
            (SELECT count(DISTINCT resource_id) FROM app_resources JOIN own USING (app_id) JOIN resources r USING (resource_id)
             WHERE r.deleted_at IS NULL)
          FROM jobs",

@@ -322,7 +322,8 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 21] = [
+const BODILESS: [&str; 22] = [
+    "/resources/{id}/dump",
     "/builds/claim",
     "/notification-channels/{id}/test",
     "/webhooks/git/{id}",

@@ -21,6 +21,11 @@ async fn commits_survive_freezes() {
 }
 
 #[tokio::test]
+async fn partitions_lose_no_promised_write() {
+    scenarios::partitions::<Session>().await;
+}
+
+#[tokio::test]
 async fn commits_that_are_only_in_a_torn_relay_log_survive() {
     let (mut cluster, roles) = Cluster::of_three().await;
     let mut app = Session::connect(cluster.ip(roles.primary)).await.unwrap();

@@ -22,6 +22,7 @@ struct Session(MySqlConnection);
 impl Engine for Session {
     const IMAGE: &str = "mariadb-server";
     const PORT: u16 = PORT;
+    const HAS_NETWORK: bool = true;
 
     async fn prepare(cluster: &Cluster) {
         cluster.tenants("PUT", &format!("{APP}/{APP}"), "").await.unwrap();

@@ -97,7 +97,7 @@ impl Enforcer {
     }
 
     /// Stores the limits of a role, if it exists. The next pass applies them.
-    pub(super) async fn set_limits(&self, role: &str, limits: DatabaseLimits) -> Result<(), PostgresError> {
+    pub(crate) async fn set_limits(&self, role: &str, limits: DatabaseLimits) -> Result<(), PostgresError> {
         let _pass = self.state.lock().await;
         let mut sql = self.database.sql_if_writable().await?;
         sql.execute("SET synchronous_commit = on").await?;
@@ -109,7 +109,7 @@ impl Enforcer {
     }
 
     /// Applies the limits, and returns the usage of all roles. The size of `exact_role` does not come from the cache.
-    pub(super) async fn pass(&self, exact_role: Option<&str>) -> Result<Vec<DatabaseUsage>, PostgresError> {
+    pub(crate) async fn pass(&self, exact_role: Option<&str>) -> Result<Vec<DatabaseUsage>, PostgresError> {
         let state = &mut *self.state.lock().await;
         let mut sql = self.database.sql_if_writable().await?;
         let disk = self.fullest_disk(state, &mut sql).await?;
@@ -195,6 +195,14 @@ impl Enforcer {
 
     async fn read_owners(&self) -> Result<BTreeMap<String, Owner>, PostgresError> {
         let Some(name) = owners::controller_database(&self.discovery).await? else { return Ok(BTreeMap::new()) };
+        // An instance for apps has no database of the platform, and does not know the names of the apps.
+        let mut server = self.database.sql().await?;
+        let has_controller = server.has_database(&name).await?;
+        server.close().await;
+        if !has_controller {
+            return Ok(BTreeMap::new());
+        }
+
         let mut sql = self.database.sql_in_app_database(&name).await?;
         let owners = owners::by_role(sql.connection()).await.map_err(SqlError::from)?;
         sql.close().await;

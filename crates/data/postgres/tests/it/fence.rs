@@ -33,6 +33,8 @@ async fn database(last: u8) -> TestDatabase {
     let volume = tempfile::tempdir().unwrap();
     open_to_all(volume.path());
     let settings = Settings {
+        certificate: None,
+        dedicated_memory: None,
         volume: volume.path().join("data"),
         listen: address(last).into(),
         port: 5432,

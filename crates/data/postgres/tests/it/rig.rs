@@ -101,6 +101,8 @@ impl Cluster {
         let ip = IpAddr::V4(address(last));
         let volume = self.volume(number);
         let settings = Settings {
+            certificate: None,
+            dedicated_memory: None,
             volume: volume.clone(),
             listen: ip,
             port: 5432,

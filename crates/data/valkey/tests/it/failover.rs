@@ -19,6 +19,11 @@ async fn confirmed_writes_survive_freezes() {
 }
 
 #[tokio::test]
+async fn partitions_lose_no_promised_write() {
+    scenarios::partitions::<App>().await;
+}
+
+#[tokio::test]
 async fn a_restarted_sync_takes_over_from_a_primary_that_stays_away() {
     let (mut cluster, roles) = Cluster::of_three().await;
     let writers = Writers::start(&cluster, true).await;
@@ -59,4 +64,19 @@ async fn a_volume_that_lost_its_data_does_not_start_empty() {
     cluster.start(1);
 
     wait_until("the peer refuses", async || cluster.log(1).find("DataLost")).await;
+}
+
+#[tokio::test]
+async fn a_server_comes_back_after_a_power_cut_has_torn_its_last_write() {
+    let mut cluster = Cluster::of_one(&[]).await;
+    let file = cluster.volume(1).join("db/appendonlydir/appendonly.aof.1.incr.aof");
+    for (count, torn) in [("1", ""), ("2", "*2\r\n$4\r\nIN")] {
+        App::of(&cluster, 1).await.call("INCR n").await.unwrap();
+        cluster.stop(1).await;
+        std::fs::write(&file, [&std::fs::read(&file).unwrap(), torn.as_bytes(), &[0; 300]].concat()).unwrap();
+
+        cluster.start(1);
+        cluster.wait_until_writable(1).await;
+        assert_eq!(App::of(&cluster, 1).await.call("GET n").await.unwrap(), count);
+    }
 }

@@ -17,6 +17,7 @@ struct App(Connection);
 impl Engine for App {
     const IMAGE: &str = "valkey-server";
     const PORT: u16 = PORT;
+    const HAS_NETWORK: bool = true;
 
     async fn connect(ip: IpAddr) -> Option<Self> {
         Connection::open((ip, PORT).into(), "default", APP_PASSWORD).await.ok().map(Self)

@@ -187,8 +187,8 @@ async fn attach(
 ) -> Result<BTreeMap<String, String>, ClientError> {
     let plan = addon.as_str().or(addon["plan"].as_str()).unwrap_or_default();
     let provider =
-        plan.split(':').next().unwrap_or_default().trim_start_matches("heroku-").replace("postgresql", "postgres");
-    let name = addon["as"].as_str().filter(|name| !["DATABASE", "REDIS"].contains(name)).unwrap_or_default();
+        flynn_types::engine::provider_of_addon(plan).or(plan.split(':').next()).unwrap_or_default().to_owned();
+    let name = addon["as"].as_str().filter(|name| !["DATABASE", "REDIS", "JAWSDB"].contains(name)).unwrap_or_default();
     if !controller.providers().await?.iter().any(|known| known.name == provider) {
         warn(out, &format!("this cluster cannot provide the add-on {plan}: set its variables with `flynn env set`"));
         return Ok(BTreeMap::new());

@@ -28,7 +28,8 @@ fn program(server: &DedicatedServer, words: &[&str]) -> Command {
 
 async fn run_backup(server: &DedicatedServer, script: &str) -> (Result<(), BackupError>, Vec<u8>) {
     let (files, mut dump) = (server.options().database("files"), Vec::new());
-    let result = dump_with_files(program(server, &["sh", "-ec", script]), Some(&files), "", &mut dump).await;
+    let result =
+        dump_with_files(program(server, &["sh", "-ec", script]), Some(&files), async |_| Ok(()), &mut dump).await;
     (result, dump)
 }
 

@@ -82,7 +82,7 @@ impl Caller {
     /// Returns the caller's address if the rules for apps hold for its changes to this service.
     pub(super) fn untrusted_address(self, service: &str) -> Option<IpAddr> {
         match self {
-            Self::Component(grant, _) if grant.service == Some(service) => None,
+            Self::Component(grant, _) if grant.owns_service(service) => None,
             Self::Component(_, ip) | Self::App(ip) => Some(ip),
             Self::Node | Self::Platform | Self::Stranger => None,
         }

@@ -117,9 +117,14 @@ impl Runner {
             .map_err(|err| with_causes(&err))?;
         let overrides = self.config.bin_overrides.clone();
         let own_network = !job.job.config.host_network;
+        // A build would put the file into its image.
+        let authority = (!job.job.is_build()).then(|| crate::database_authority_file(&self.config.resolv_conf));
         flynn_tasks::blocking(move || {
             if own_network {
                 rootfs::make_resolv_conf_mountable(&mounted.path)?;
+            }
+            if let Some(certificate) = authority.and_then(|path| std::fs::read(path).ok()) {
+                rootfs::add_database_authority(&mounted.path, &certificate)?;
             }
             rootfs::override_binaries(&mounted.path, &overrides)?;
             Ok(mounted)

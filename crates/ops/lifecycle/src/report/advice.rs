@@ -93,9 +93,10 @@ impl Report {
     }
 
     pub(super) fn warn_of_database(&mut self, database: &Database) {
+        let service = &database.service;
         let mut is_upstream_silent = false;
         for peer in &database.peers {
-            let name = format!("the {} of {POSTGRES} on {}", peer.role, peer.host);
+            let name = format!("the {} of {service} on {}", peer.role, peer.host);
             if peer.is_silent {
                 self.warn(
                     format!("{name} does not report in time"),
@@ -119,11 +120,25 @@ impl Report {
                     "wait for the peer to start; if it does not, flynn-host ps -a and flynn-host log show the reason"
                 }
             };
-            self.warn(format!("{POSTGRES} has {} of {} peers", database.peers.len(), database.desired_peers), remedy);
+            self.warn(format!("{service} has {} of {} peers", database.peers.len(), database.desired_peers), remedy);
         }
-        if database.is_singleton && self.hosts_in("active").count() >= 3 {
+        // A cache has a single peer on purpose.
+        if service == POSTGRES && database.is_singleton && self.hosts_in("active").count() >= 3 {
             self.warn(format!("{POSTGRES} has a single peer"), "type flynn cluster scale-out");
         }
+    }
+
+    pub(super) fn warn_of_instance(&mut self, instance: &Database) {
+        let name = &instance.service;
+        if !instance.is_writable() {
+            self.alert(
+                Topic::DatabaseDown,
+                name,
+                format!("the database server {name} takes no writes"),
+                format!("see flynn -a {name} ps and flynn -a {name} log"),
+            );
+        }
+        self.warn_of_database(instance);
     }
 
     pub(super) fn warn_of_limits(&mut self, usages: &[DatabaseUsage]) {
@@ -231,7 +246,12 @@ mod tests {
         });
         let mut report = Report::default();
 
-        report.warn_of_database(&Database { desired_peers: 3, peers: peers.into(), ..Database::default() });
+        report.warn_of_database(&Database {
+            service: POSTGRES.into(),
+            desired_peers: 3,
+            peers: peers.into(),
+            ..Database::default()
+        });
 
         let problems: Vec<_> = report.warnings.iter().map(|warning| warning.problem.as_str()).collect();
         assert_eq!(problems, ["the primary of postgres on a does not report in time"]);

@@ -12,6 +12,7 @@ use flynn_types::access::Action;
 use flynn_types::controller::{
     App, Job, NewJob, ProcessType, Release, SHARES_VOLUMES, SYSTEM_PARTITION, Volume, number_job,
 };
+use flynn_types::engine::InstanceName;
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM, Frame, PROTOCOL, STREAM_STDIN};
 use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, metadata, resumable};
@@ -239,7 +240,9 @@ impl JobPlan {
         let sql = &mut *api.sql().await?;
         let is_own = store::release::belongs_to(sql, self.release.uuid()?, self.app.uuid()?).await?;
         let owner = store::access::get(sql, store::AppUuid::parse(&self.release.app_id)?).await?.app;
-        let is_tool = caller.is_revocable() && owner.is_system() && release::TOOL_APPS.contains(&&*owner.name);
+        let is_tool = caller.is_revocable()
+            && owner.is_system()
+            && (release::TOOL_APPS.contains(&&*owner.name) || InstanceName::of(&owner).is_some());
         if !(is_own || is_tool) || self.new.artifact_ids.iter().any(|id| !self.release.artifact_ids.contains(id)) {
             return Err(forbidden("running another app's release or image requires a cluster key"));
         }

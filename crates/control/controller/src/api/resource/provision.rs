@@ -9,6 +9,7 @@ use flynn_http::{Client, ClientError};
 use flynn_types::access::Action;
 use flynn_types::controller::App;
 use flynn_types::controller::{EventType, Provider, Resource, ResourceReq};
+use flynn_types::engine::TenantId;
 use flynn_types::error::ApiError;
 use http::Method;
 use serde::Deserialize;
@@ -16,6 +17,7 @@ use serde_json::json;
 use tracing::{error, warn};
 use uuid::Uuid;
 
+use super::in_instance::Order;
 use super::{AttachOptions, apps, config, emit, store as store_resource};
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::attachments;
@@ -23,6 +25,7 @@ use crate::auth::Caller;
 use crate::database::Change;
 use crate::error::{Error, Result};
 use crate::input::Input;
+use crate::instances;
 use crate::quota::{self, Demand};
 use crate::state::ApiState;
 use crate::store;
@@ -63,6 +66,7 @@ pub(super) async fn provision(
     Query(AttachOptions { name, .. }): Query<AttachOptions>,
     Input(mut request): Input<ResourceReq>,
 ) -> Result<Json<Resource>> {
+    instances::add_providers(&mut *api.sql().await?).await?;
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
     crate::audit::describe(format!("Add a resource of {}", provider.name));
@@ -77,13 +81,16 @@ pub(super) async fn provision(
     }
     super::check_one_team(&caller, &owners)?;
     request.apps = owners.iter().map(|owner| owner.app.id.clone()).collect();
-    check_quota(&mut change, &caller, owners.first().map(|owner| &owner.app)).await?;
+    let order = Order::of(change.sql(), &caller, &provider, &request, &owners).await?;
+    check_quota(&mut change, &caller, owners.first().map(|owner| &owner.app), order.as_ref()).await?;
     drop(change);
     let task_api = api.clone();
     // Continues if the client disconnects: a provisioned resource must be recorded or removed.
-    api.run_to_completion(async move { provision_and_record(&task_api, &caller, provider, request, &name).await })
-        .await
-        .map(Json)
+    api.run_to_completion(
+        async move { provision_and_record(&task_api, &caller, provider, request, order, &name).await },
+    )
+    .await
+    .map(Json)
 }
 
 async fn provision_and_record(
@@ -91,13 +98,22 @@ async fn provision_and_record(
     caller: &Caller,
     provider: Provider,
     request: ResourceReq,
+    order: Option<Order>,
     name: &str,
 ) -> Result<Resource> {
+    if let Some(order) = order {
+        // If the resource cannot be recorded, its tenant is removed when its lease ends.
+        let recorded =
+            record(api, caller, &provider, &order.fulfil(api).await?, &request.apps, name, Some(&order)).await;
+        api.instances.wake();
+        return recorded;
+    }
+
     let provisioned = client(&provider).send_json::<_, ProvisionResponse>(Method::POST, "", &config(&request)).await;
     let provisioned = provisioned.map_err(|err| provider_error(&provider, &err))?;
     let resource =
         Resource { external_id: provisioned.id, env: provisioned.env.unwrap_or_default(), ..Resource::default() };
-    match record(api, caller, &provider, &resource, &request.apps, name).await {
+    match record(api, caller, &provider, &resource, &request.apps, name, None).await {
         Ok(stored) => Ok(stored),
         Err(err) => {
             warn!(%err, provider = provider.name, "cannot record a provisioned resource: removing it");
@@ -116,18 +132,21 @@ async fn record(
     resource: &Resource,
     references: &[String],
     name: &str,
+    order: Option<&Order>,
 ) -> Result<Resource> {
     let mut change = api.change().await?;
     let apps = apps(&mut change, references).await?;
-    check_quota(&mut change, caller, apps.first()).await?;
+    check_quota(&mut change, caller, apps.first(), order).await?;
     let stored = store_resource(&mut change, Uuid::new_v4(), provider, resource, &apps, name).await?;
     change.commit().await?;
     Ok(stored)
 }
 
-async fn check_quota(change: &mut Change, caller: &Caller, app: Option<&App>) -> Result<()> {
+async fn check_quota(change: &mut Change, caller: &Caller, app: Option<&App>, order: Option<&Order>) -> Result<()> {
     match app {
-        Some(app) if caller.is_bound_by_teams() => quota::check(change.sql(), app, Demand::DATABASE).await,
+        Some(app) if caller.is_bound_by_teams() => {
+            quota::check(change.sql(), app, Demand::of_database(order.map_or(0, Order::memory_bytes))).await
+        }
         _ => Ok(()),
     }
 }
@@ -160,11 +179,20 @@ pub(super) async fn deprovision(
     }
     let task_api = api.clone();
     let removed = async move {
-        delete_at_provider(&provider, &resource.external_id).await.map_err(|err| provider_error(&provider, &err))?;
+        let tenant = TenantId::parse(&resource.external_id).filter(|_| instances::engine_of(&provider).is_some());
+        if tenant.is_none() {
+            delete_at_provider(&provider, &resource.external_id)
+                .await
+                .map_err(|err| provider_error(&provider, &err))?;
+        }
         let mut change = task_api.change().await?;
+        if let Some(tenant) = &tenant {
+            store::instance::remove_after(change.sql(), tenant, 0.0).await?;
+        }
         store::resource::delete(change.sql(), store::parse_uuid(&resource.id)?).await?;
         emit(&mut change, EventType::ResourceDeletion, &resource, &resource.apps);
         change.commit().await?;
+        task_api.instances.wake();
         Ok(resource)
     };
     api.run_to_completion(removed).await.map(Json)

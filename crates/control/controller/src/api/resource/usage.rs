@@ -5,12 +5,14 @@ use axum::extract::{Path, State};
 use flynn_http::ClientError;
 use flynn_types::controller::{Provider, Resource};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::engine::TenantId;
 use http::Method;
 
 use super::provision::{client, id_query, provider_error};
 use crate::auth::Authorized;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
+use crate::instances::{request_error, tenant};
 use crate::state::ApiState;
 use crate::store;
 
@@ -30,6 +32,9 @@ pub(super) async fn read(
         return Err(Error::NotFound);
     }
 
+    if TenantId::parse(&resource.external_id).is_some() {
+        return tenant::client(&api, &resource).await?.usage().await.map(Json).map_err(request_error);
+    }
     let usage = client(&provider).get_json(&path("usage", &resource)).await;
     usage.map(Json).map_err(|err| explain(&provider, &err))
 }
@@ -53,6 +58,9 @@ pub(super) async fn set_limits(
         return Err(Error::NotFound);
     }
 
+    if TenantId::parse(&resource.external_id).is_some() {
+        return tenant::client(&api, &resource).await?.set_limits(&limits).await.map(Json).map_err(request_error);
+    }
     let usage = client(&provider).send_json(Method::PUT, &path("limits", &resource), &limits).await;
     usage.map(Json).map_err(|err| explain(&provider, &err))
 }

@@ -1,21 +1,30 @@
-//! `flynn pg info` and `flynn pg limit`
+//! `flynn resource info` and `flynn resource limit`, which `flynn pg` has too
 
 use flynn_controller_client::Client;
 use flynn_types::controller::Resource;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::engine::{PLATFORM_SERVER, TenantId};
 use flynn_types::resource::{ResourceType, format_value, parse_value};
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 
-pub(super) async fn show(context: &Context, reference: Option<&str>, as_json: bool) -> Result<(), Failure> {
+pub(in crate::commands) async fn show(
+    context: &Context,
+    reference: Option<&str>,
+    as_json: bool,
+) -> Result<(), Failure> {
     let app = context.app()?;
-    let (_, usage) = find(&context.controller().await?, app, reference).await?;
-    if as_json { output::print_json(&usage) } else { print(app, &usage) }
+    let (resource, usage) = find(&context.controller().await?, app, reference).await?;
+    if as_json { output::print_json(&usage) } else { print(app, &resource, &usage) }
 }
 
-pub(super) async fn set_limits(context: &Context, reference: Option<&str>, settings: &[&str]) -> Result<(), Failure> {
+pub(in crate::commands) async fn set_limits(
+    context: &Context,
+    reference: Option<&str>,
+    settings: &[&str],
+) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
     let (resource, usage) = find(&controller, app, reference).await?;
@@ -24,21 +33,22 @@ pub(super) async fn set_limits(context: &Context, reference: Option<&str>, setti
     for setting in settings {
         apply(&mut limits, setting)?;
     }
-    print(app, &controller.set_database_limits(&resource, &limits).await?)
+    print(app, &resource, &controller.set_database_limits(&resource, &limits).await?)
 }
 
 /// Finds the database that the other commands of `flynn pg` use.
-async fn find(controller: &Client, app: &str, reference: Option<&str>) -> Result<(Resource, DatabaseUsage), Failure> {
-    let env = match reference {
-        Some(reference) => crate::commands::resource::find(controller, app, reference).await?.resource.env,
-        None => crate::deploy::base(controller, app).await?.env,
-    };
+async fn main_postgres(controller: &Client, app: &str) -> Result<Resource, Failure> {
+    let env = crate::deploy::base(controller, app).await?.env;
     let name = env.get("PGDATABASE");
     let resources = controller.resources(app).await?;
-    let Some(resource) =
-        resources.into_iter().find(|resource| name.is_some() && resource.env.get("PGDATABASE") == name)
-    else {
-        return Err(Failure::new("No postgres database found. Provision one with `flynn resource add postgres`"));
+    let found = resources.into_iter().find(|resource| name.is_some() && resource.env.get("PGDATABASE") == name);
+    found.ok_or_else(|| Failure::new("No postgres database found. Provision one with `flynn resource add postgres`"))
+}
+
+async fn find(controller: &Client, app: &str, reference: Option<&str>) -> Result<(Resource, DatabaseUsage), Failure> {
+    let resource = match reference {
+        Some(reference) => super::find(controller, app, reference).await?.resource,
+        None => main_postgres(controller, app).await?,
     };
 
     match controller.database_usage(app, &resource.id).await {
@@ -72,25 +82,31 @@ fn apply(limits: &mut DatabaseLimits, setting: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print(app: &str, usage: &DatabaseUsage) -> Result<(), Failure> {
+fn print(app: &str, resource: &Resource, usage: &DatabaseUsage) -> Result<(), Failure> {
+    let instance = TenantId::parse(&resource.external_id).map(|id| id.instance);
+    let is_postgres = instance.is_none_or(|name| name.engine.provider == PLATFORM_SERVER);
     let limits = &usage.limits;
-    let memory = format!(
-        "{} for each connection, {} for the whole server",
-        size(usage.query_memory_bytes),
-        size(usage.server_memory_bytes)
-    );
-    for (label, text) in [
+
+    let mut memory = format!("{} for the whole server", size(usage.server_memory_bytes));
+    let mut rows = vec![
         ("Size:", share(usage.size_bytes, limits.size_bytes, size)),
         ("Connections:", share(usage.connections, limits.connections, |count| count.to_string())),
-        ("Temporary files:", share(usage.temp_bytes, limits.temp_bytes, size)),
-        ("Memory:", memory),
-    ] {
+    ];
+    if is_postgres {
+        rows.push(("Temporary files:", share(usage.temp_bytes, limits.temp_bytes, size)));
+        memory = format!("{} for each connection, {memory}", size(usage.query_memory_bytes));
+    }
+    rows.push(("Memory:", memory));
+    rows.extend(instance.map(|name| ("Instance:", name.to_string())));
+    for (label, text) in rows {
         output::print_line(&format!("{label:17}{text}"))?;
     }
 
     for limit in &usage.reached_limits {
         output::print_line(&format!("warning: the database {}", limit.problem()))?;
-        output::print_line(&format!("  to fix it: {}", limit.remedy(app)))?;
+        if is_postgres {
+            output::print_line(&format!("  to fix it: {}", limit.remedy(app)))?;
+        }
     }
     Ok(())
 }

@@ -1,0 +1,119 @@
+//! Creates, removes, dumps and loads the databases of apps, at the primary.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use flynn_sirenia::tenants::{Tenant, Tenants};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::error::{ApiError, with_causes};
+use flynn_types::secret::Secret;
+use tokio::process::Command;
+
+use crate::database::Postgres;
+use crate::error::PostgresError;
+use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
+use crate::sql::Sql;
+
+/// Leaves out what belongs to the server. The list of contents needs a file, which is unlinked at once so that it goes with the
+/// process. No `psql` is involved, whose commands a dump could abuse.
+const LOAD: &str = r#"set -eo pipefail
+file=$(mktemp); exec 3<>"$file"; rm "$file"; cat >&3
+pg_restore --list /dev/fd/3 | grep -vE '^[0-9]+; [0-9]+ [0-9]+ (COMMENT - EXTENSION|(COMMENT - SCHEMA|SCHEMA -) public) ' |
+  pg_restore --use-list=/dev/stdin --exit-on-error --no-owner --no-acl --dbname="$PGDATABASE" /dev/fd/3"#;
+
+pub(crate) struct PostgresTenants {
+    pub(crate) database: Arc<Postgres>,
+    pub(crate) enforcer: Arc<Enforcer>,
+}
+
+fn unavailable(err: impl Into<PostgresError>) -> ApiError {
+    ApiError::unavailable(with_causes(&err.into()))
+}
+
+impl PostgresTenants {
+    /// Unlike the peer's own sessions, this one waits for the sync, so a failover cannot lose a tenant.
+    async fn connect(&self) -> Result<Sql, ApiError> {
+        self.database.sql_if_writable().await.map_err(unavailable)?.close().await;
+        Sql::connect(&self.database.local_options()).await.map_err(unavailable)
+    }
+
+    async fn tool(&self, program: &str, user: &str, database: &str) -> Result<Command, ApiError> {
+        self.connect().await?.close().await;
+        let server = self.database.local_options();
+
+        let mut command = Command::new(program);
+        command.env_clear().env("PATH", "/usr/bin:/bin").env("TMPDIR", &self.database.settings.volume);
+        command.env("PGHOST", server.get_host()).env("PGPORT", server.get_port().to_string());
+        command.env("PGUSER", user).env("PGDATABASE", database).env("PGSSLMODE", "disable");
+        Ok(command)
+    }
+}
+
+async fn execute_all(mut sql: Sql, steps: impl IntoIterator<Item = String>) -> Result<(), ApiError> {
+    for step in steps {
+        sql.execute(step).await.map_err(unavailable)?;
+    }
+    sql.close().await;
+    Ok(())
+}
+
+#[async_trait]
+impl Tenants for PostgresTenants {
+    async fn ensure(&self, tenant: &Tenant, password: &Secret) -> Result<(), ApiError> {
+        let Tenant { user, database } = tenant;
+        let mut sql = self.connect().await?;
+        let mut steps = Vec::new();
+
+        if sql.query_bool(&format!("SELECT to_regrole('\"{user}\"') IS NULL")).await.map_err(unavailable)? {
+            // An empty record of limits stands for the instance's defaults.
+            steps.push(format!(
+                r#"CREATE ROLE "{user}" CONNECTION LIMIT {DEFAULT_APP_CONNECTIONS}; COMMENT ON ROLE "{user}" IS '{{}}'"#
+            ));
+        }
+        if !sql.has_database(database).await.map_err(unavailable)? {
+            // No other tenant may slip in before the next step.
+            steps.push(format!(r#"CREATE DATABASE "{database}" OWNER "{user}" ALLOW_CONNECTIONS false"#));
+        }
+        steps.push(format!(
+            r#"REVOKE CONNECT ON DATABASE "{database}" FROM PUBLIC; ALTER DATABASE "{database}" ALLOW_CONNECTIONS true;
+               ALTER ROLE "{user}" LOGIN PASSWORD '{}'"#,
+            password.expose()
+        ));
+        steps.push(format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{user}'"));
+        execute_all(sql, steps).await
+    }
+
+    async fn remove(&self, tenant: &Tenant) -> Result<(), ApiError> {
+        let Tenant { user, database } = tenant;
+        let steps = [
+            format!(r#"DROP DATABASE IF EXISTS "{database}" WITH (FORCE)"#),
+            format!(r#"DROP ROLE IF EXISTS "{user}""#),
+        ];
+        execute_all(self.connect().await?, steps).await
+    }
+
+    async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
+        let usages = self.enforcer.pass(Some(&tenant.user)).await.map_err(unavailable)?;
+        usages
+            .into_iter()
+            .find(|usage| usage.role == tenant.user)
+            .ok_or_else(|| ApiError::object_not_found("the database does not exist"))
+    }
+
+    async fn set_limits(&self, tenant: &Tenant, limits: DatabaseLimits) -> Result<(), ApiError> {
+        self.enforcer.set_limits(&tenant.user, limits).await.map_err(unavailable)
+    }
+
+    async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
+        // As the superuser, so that row-level security hides nothing.
+        let mut command = self.tool("pg_dump", "postgres", &tenant.database).await?;
+        command.args(["--format=custom", "--compress=1", "--role=postgres", "--lock-wait-timeout=5min"]);
+        Ok(command)
+    }
+
+    async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
+        let mut command = self.tool("bash", &tenant.user, &tenant.database).await?;
+        command.args(["-c", LOAD]).env("PGPASSWORD", password.expose());
+        Ok(command)
+    }
+}
