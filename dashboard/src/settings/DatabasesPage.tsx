@@ -1,28 +1,23 @@
 import { useQuery } from "@tanstack/react-query";
-import { Database, Plus, Trash2, Unlink } from "lucide-react";
+import { Database, Trash2, Unlink } from "lucide-react";
 
 import { api, bodyOf, ofApp, POLL_SLOWLY, useApi } from "../api/client";
-import { whyNot } from "../api/permissions";
-import type { AppSummary, ResourceAttachment } from "../api/types";
+import type { ResourceAttachment } from "../api/types";
 import { useApp } from "../app/useApp";
-import { flynnApp, option } from "../text/command";
+import { flynnApp } from "../text/command";
 import { formatBytes, plural } from "../text/format";
 import { Action } from "../ui/Action";
 import { Badge } from "../ui/Badge";
-import { SelectField } from "../ui/Choice";
-import { Field } from "../ui/Form";
 import { Section } from "../ui/Page";
 import { Empty, Loaded } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
-import { addDatabase, databaseName, isShared, removeDatabase } from "./databases";
+import { AddDatabase } from "./AddDatabase";
+import { databaseName, describeServer, ENGINES, isShared, removeDatabase, whyNotChange } from "./databases";
 
-function whyNotChange(app: AppSummary): string | undefined {
-  return app.is_system ? "The platform manages the databases of system apps." : whyNot(app, "deploy");
-}
-
-function urlVariable({ resource, is_main, name }: ResourceAttachment): string {
-  const variable = Object.keys(resource.env ?? {}).find((key) => key.endsWith("_URL")) ?? "…";
+function urlVariable({ resource, provider_name, is_main, name }: ResourceAttachment): string {
+  const variable =
+    ENGINES[provider_name]?.variable ?? Object.keys(resource.env ?? {}).find((key) => key.endsWith("_URL")) ?? "…";
   return is_main ? variable : `${name}_${variable}`;
 }
 
@@ -39,7 +34,7 @@ export function DatabasesPage() {
             rowKey={(row) => row.resource.id ?? ""}
             empty={
               <Empty icon={Database} title="No database">
-                Add a PostgreSQL database, and the app gets its address in DATABASE_URL.
+                Add PostgreSQL, MySQL or Redis, and the app gets its address in a variable.
               </Empty>
             }
             columns={{
@@ -50,8 +45,9 @@ export function DatabasesPage() {
                   {isShared(row) && <Badge>Shared</Badge>}
                 </span>
               ),
+              Server: describeServer,
               Variable: (row) => <code>{urlVariable(row)}</code>,
-              Usage: (row) => (row.provider_name === "postgres" ? <Usage id={row.resource.id ?? ""} /> : "–"),
+              Usage: (row) => (row.provider_name in ENGINES ? <Usage id={row.resource.id ?? ""} /> : "–"),
               Created: (row) => <Time value={row.resource.created_at} />,
             }}
             actions={(row) => <RemoveDatabase attachment={row} />}
@@ -79,33 +75,6 @@ function Usage({ id }: { id: string }) {
       {limit ? ` of ${formatBytes(limit)}` : ""}{" "}
       {data.reached_limits.length > 0 && <Badge tone="warning">Limit reached</Badge>}
     </Detailed>
-  );
-}
-
-function AddDatabase() {
-  const app = useApp();
-  const providers = useApi("get", "/providers").data?.map(({ name }) => name ?? "") ?? ["postgres"];
-
-  return (
-    <Action
-      label="Add database"
-      icon={Plus}
-      disabledReason={whyNotChange(app)}
-      title="Add a database"
-      description="Flynn creates an empty database, and restarts the app with its variables."
-      submitLabel="Add database"
-      command={(value) => flynnApp(app, "resource", "add", value("provider"), option("--as", value("name")))}
-      run={(value) => addDatabase(app, value("provider"), value("name"))}
-      success="Added the database."
-    >
-      <SelectField name="provider" label="Kind" options={providers} defaultValue="postgres" />
-      <Field
-        name="name"
-        label="Name"
-        isRequired={false}
-        hint="A name tells databases apart: ANALYTICS gives ANALYTICS_DATABASE_URL."
-      />
-    </Action>
   );
 }
 

@@ -1,8 +1,34 @@
 // Adds and deletes databases in the same steps as `flynn resource`.
 
 import { api, bodyOf } from "../api/client";
+import { whyNot } from "../api/permissions";
 import type { AppSummary, ResourceAttachment } from "../api/types";
 import { redeploy } from "../app/deploy";
+
+/** The cluster's own engines, by provider. An operator may have added other providers. */
+export const ENGINES: Partial<Record<string, { server: string; variable: string }>> = {
+  postgres: { server: "PostgreSQL", variable: "DATABASE_URL" },
+  mysql: { server: "MariaDB", variable: "MYSQL_URL" },
+  redis: { server: "Valkey", variable: "REDIS_URL" },
+  mongodb: { server: "MongoDB", variable: "MONGODB_URI" },
+};
+
+interface ServerOptions {
+  dedicated?: boolean;
+  memory_bytes?: number;
+  cache?: boolean;
+}
+
+export function whyNotChange(app: AppSummary): string | undefined {
+  return app.is_system ? "The platform manages the databases of system apps." : whyNot(app, "deploy");
+}
+
+/** The name of a resource's instance holds its version, and a suffix if it is dedicated. */
+export function describeServer({ resource, provider_name }: ResourceAttachment): string {
+  const server = ENGINES[provider_name]?.server ?? provider_name;
+  const [, version, suffix] = /^\/instances\/flynn-[a-z]+-(\d+)(-\w+)?\//.exec(resource.external_id ?? "") ?? [];
+  return version ? `${server} ${version}${suffix ? ", dedicated" : ""}` : server;
+}
 
 export function databaseName({ name, provider_name }: ResourceAttachment): string {
   return name || provider_name;
@@ -12,10 +38,10 @@ export function isShared({ resource }: Pick<ResourceAttachment, "resource">): bo
   return (resource.apps?.length ?? 0) > 1;
 }
 
-export async function addDatabase(app: AppSummary, provider: string, name: string) {
+export async function addDatabase(app: AppSummary, provider: string, name: string, config?: ServerOptions) {
   await api.POST("/providers/{provider}/resources", {
     params: { path: { provider }, query: { as: name || undefined } },
-    body: { apps: [app.id] },
+    body: { apps: [app.id], config },
   });
 
   try {
