@@ -10,6 +10,7 @@ mod chart;
 mod client;
 mod controller;
 mod dashboard;
+mod databases;
 mod discovery;
 mod dns;
 mod docker;
@@ -57,7 +58,7 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, recovery, cold-start,
+    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, databases, recovery, cold-start,
     /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, dashboard, router, or its parts:
     /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
     /// dockerfiles
@@ -76,6 +77,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("platform", platform::measure),
     ("install", install::measure),
     ("failover", failover::measure),
+    ("databases", databases::measure),
     ("recovery", recovery::measure),
     ("cold-start", many_jobs::cold_start),
     ("thousand", many_jobs::thousand),

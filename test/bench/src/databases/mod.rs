@@ -1,0 +1,67 @@
+//! The engines on three hosts: the time to a new resource, the throughput, and the pauses of writes.
+
+mod throughput;
+
+use std::time::Instant;
+
+use flynn_harness::ClusterOptions;
+use flynn_scenarios::{DatabaseApp, Fault, Platform, User};
+use flynn_types::controller::Resource;
+use flynn_types::engine::Engine;
+use http::Method;
+use serde_json::json;
+
+use crate::table::{Series, Table};
+
+const PROVIDERS: [&str; 3] = ["postgres", "mysql", "redis"];
+
+pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let options = ClusterOptions { hosts: 3, disk_bytes: Some(12 << 30), ..ClusterOptions::default() };
+    let platform = Platform::hosts_with_engines(options, DatabaseApp::IMAGES)?;
+    platform.bootstrap()?;
+    platform.create_app("bench")?;
+
+    for engine in PROVIDERS.into_iter().filter_map(Engine::of_provider) {
+        let (resource, seconds) = add_resource(&platform, engine)?;
+        table.bound(&format!("{}: first resource, s", engine.provider), seconds, 15.0);
+        throughput::compare(&platform, &resource, rounds, table)?;
+
+        if engine.can_share {
+            let mut further = Series::default();
+            for _ in 0..rounds {
+                further.push(add_resource(&platform, engine)?.1);
+            }
+            table.bound(&format!("{}: further resource, s", engine.provider), further.median(), 1.0);
+        }
+    }
+    platform.call(Method::DELETE, "/apps/bench", ().into())?;
+
+    measure_pauses(&platform, rounds, table)?;
+    platform.cluster.down()
+}
+
+fn add_resource(platform: &Platform, engine: &Engine) -> anyhow::Result<(Resource, f64)> {
+    let started_at = Instant::now();
+    let resource =
+        platform.curl("POST", &format!("/providers/{}/resources", engine.provider), &json!({ "apps": ["bench"] }))?;
+    Ok((serde_json::from_value(resource)?, started_at.elapsed().as_secs_f64()))
+}
+
+fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let user = User::at(platform)?;
+    let app = DatabaseApp::start(platform, &user)?;
+    for (fault, what, goal) in [(Fault::Drain, "drain", 1.0), (Fault::PowerCut, "loss", 5.0)] {
+        for provider in PROVIDERS {
+            let mut pauses = Series::default();
+            for _ in 0..rounds {
+                pauses.push(app.strike(fault, provider)?[provider]);
+            }
+            table.bound(
+                &format!("{provider}: pause of writes in a {what} of the primary's host, s"),
+                pauses.median(),
+                goal,
+            );
+        }
+    }
+    Ok(())
+}
