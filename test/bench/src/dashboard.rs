@@ -23,6 +23,10 @@ const CHATTY: &str = r#"for page in $(seq 100); do
   seq 10000 | sed "s|.*|level=info method=GET path=/orders/$page/& status=200 duration=12ms agent=curl/8.14.1 cache=miss|"; sleep 0.2
 done; echo the-last-line; sleep 100000"#;
 
+/// The scheduler finds the recorded jobs on no host, and would mark them as down. Its attempts are the load of a busy cluster.
+const KEEP_RECORDED_JOBS: &str = "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END';
+CREATE TRIGGER keep BEFORE UPDATE ON job_cache FOR EACH ROW WHEN (OLD.job_id::text LIKE '00000000-%') EXECUTE FUNCTION keep();";
+
 /// The name of each measurement of the script, its row, the quantile to show, and the goal.
 const BROWSER_ROWS: [(&str, &str, f64, f64); 6] = [
     ("first_load_bytes", "first load of the dashboard, compressed bytes", 1.0, 250_000.0),
@@ -47,6 +51,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     platform.scale(&chatty, &release, "web", 1)?;
     site.run("until flynn -a chatty log -n 1 --since 1h | grep the-last-line; do sleep 1; done")?;
     site.run("test $(flynn -a chatty log -r --grep level=info | wc -l) = 1000000")?;
+    site.run(&format!("flynn -a controller pg psql -- -v ON_ERROR_STOP=1 <<'END'\n{KEEP_RECORDED_JOBS}\nEND"))?;
     record_apps(&platform)?;
 
     for (what, command, goal) in [
