@@ -1,5 +1,7 @@
 //! Passes frames between a client and a job on its host.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
@@ -14,6 +16,9 @@ use tracing::debug;
 
 use crate::auth::Revocation;
 use crate::state::ApiState;
+
+/// How long a client may take to read the last frames and to disconnect.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection to a job on its host.
 pub(super) type Connection = (AttachSender, AttachReceiver);
@@ -52,11 +57,18 @@ async fn relay(upgrade: OnUpgrade, connection: Connection) {
         let ended = flynn_http::join(client, receiver.into_connection(sender)).await;
         return debug!(?ended, "the connection between a client and its job has ended");
     }
-    let (read, write) = tokio::io::split(client);
+    let (mut read, write) = tokio::io::split(client);
     tokio::select! {
-        () = to_host(read, sender) => {}
+        () = to_host(&mut read, sender) => return,
         () = to_client(receiver, write) => {}
     }
+
+    // Closing a socket with unread input resets the connection, and the client would lose the last frames.
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, discard_input(read)).await;
+}
+
+async fn discard_input(mut client: impl AsyncRead + Unpin) {
+    let _ = tokio::io::copy(&mut client, &mut tokio::io::sink()).await; // an error also ends the input
 }
 
 async fn to_host(mut client: impl AsyncRead + Unpin, mut host: AttachSender) {
@@ -66,7 +78,9 @@ async fn to_host(mut client: impl AsyncRead + Unpin, mut host: AttachSender) {
             Ok(Some((frame, used))) => {
                 buffer.advance(used);
                 if let Err(err) = host.send(frame).await {
-                    return debug!(%err, "cannot send to the host");
+                    // The job's last frames may still be on their way to the client.
+                    debug!(%err, "cannot send to the host");
+                    return discard_input(client).await;
                 }
                 continue;
             }

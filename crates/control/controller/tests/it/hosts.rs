@@ -322,3 +322,23 @@ async fn the_api_registers_with_one_key_and_deregisters_at_shutdown() {
     cluster.instances("controller", <[Instance]>::is_empty).await;
     cluster.discoverd.shutdown().await;
 }
+
+#[tokio::test]
+async fn unread_input_does_not_reset_the_connection() {
+    let cluster = Cluster::start().await;
+    let controller = cluster.controller().await;
+    cluster.host("host1", Behaviour::Runs).await;
+    let new_job = job(&controller).await;
+    let mut stream = controller.client().upgrade("/apps/shop/jobs", &new_job, PROTOCOL).await.unwrap();
+    stream.write_all(&Frame::Data { stream: 0, payload: Vec::new() }.encode()).await.unwrap();
+    let mut buffer = Vec::new();
+    assert_eq!(frame(&mut stream, &mut buffer).await, Some(Frame::Exit(7)));
+
+    // More than the sockets' buffers hold.
+    let input = Frame::Data { stream: 0, payload: vec![0; 32 << 10] }.encode();
+    for _ in 0..1000 {
+        stream.write_all(&input).await.unwrap();
+    }
+
+    assert_eq!(frame(&mut stream, &mut buffer).await, None);
+}

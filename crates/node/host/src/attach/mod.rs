@@ -14,6 +14,7 @@ mod resumable;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flynn_types::host::attach::{self, Frame};
 use flynn_types::host::{ActiveJob, AttachRequest, JobStatus};
@@ -26,6 +27,11 @@ use self::io::{FrameReader, FrameWriter};
 use crate::jobs::{AttachGuard, JobHandle, Runner};
 
 pub(crate) use resumable::serve_resumable;
+
+/// How long a job may take to exit by itself after it has closed its terminal.
+const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// How long a client may take to read the last frames and to disconnect.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The client disconnected or violated the attach protocol.
 #[derive(Debug)]
@@ -50,6 +56,10 @@ where
         debug!(job_id = request.job_id, "attached client is gone");
     }
     writer.close().await;
+
+    // Closing a socket with unread input resets the connection, and the client would lose the last frames.
+    let (_, mut unread) = reader.into_inner();
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, tokio::io::copy(&mut unread, &mut tokio::io::sink())).await;
 }
 
 struct Session {
@@ -181,7 +191,10 @@ impl Session {
             let mut output = pin!(output::copy(output, attach::STREAM_STDOUT, writer));
             tokio::select! {
                 copied = &mut output => {
-                    self.stop_job().await;
+                    // An exiting job closes its terminal first. Stopping the job then would lose its exit status.
+                    if copied.is_err() || tokio::time::timeout(EXIT_GRACE_PERIOD, self.wait_for_exit()).await.is_err() {
+                        self.stop_job().await;
+                    }
                     copied
                 }
                 // The client has left: stop the job, but still send its remaining output.
@@ -305,12 +318,11 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for the job's final state and reports it.
-    async fn report_exit<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
+    async fn wait_for_exit(&self) -> Result<ActiveJob, Disconnected> {
         let mut events = self.runner.registry.subscribe();
-        let job = loop {
+        loop {
             match self.runner.registry.get(&self.id) {
-                Some(job) if !job.status.is_active() => break job,
+                Some(job) if !job.status.is_active() => return Ok(job),
                 Some(_) => {}
                 None => return Err(Disconnected),
             }
@@ -318,7 +330,12 @@ impl Session {
             if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
                 return Err(Disconnected);
             }
-        };
+        }
+    }
+
+    /// Waits for the job's final state and reports it.
+    async fn report_exit<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
+        let job = self.wait_for_exit().await?;
         let frame = match job.status {
             JobStatus::Failed => Frame::Error(job.error.unwrap_or_else(|| "unknown failure".into())),
             _ => Frame::Exit(job.exit_status.unwrap_or_default()),

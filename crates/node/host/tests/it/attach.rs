@@ -127,3 +127,20 @@ async fn shutdown_disconnects_waiting_clients() {
     host.detach().await;
     assert_eq!(waiting.rest().await, b"");
 }
+
+#[tokio::test]
+async fn unread_input_does_not_reset_the_connection() {
+    let dir = Dir::new();
+    let host = TestHost::start(&dir).await;
+    let mut client = Attached::new(&host, "host1-1", attach::FLAG_STDIN).await;
+    assert_eq!(client.0.read_u8().await.unwrap(), 1);
+    let mut invalid = job("host1-1");
+    invalid.partition = "nonexistent".into();
+    host.client.add_job(&invalid).await.unwrap();
+
+    // More than the sockets' buffers hold.
+    client.0.write_all(&vec![0; 32 << 20]).await.unwrap();
+
+    assert_eq!(client.rest().await, error(NO_PARTITION));
+    host.detach().await;
+}

@@ -258,3 +258,20 @@ async fn a_host_whose_network_is_not_up_yet_knows_its_own_router() {
     assert_eq!(host.host.caller([127, 0, 0, 1].into()), flynn_identity::Caller::Host);
     host.detach().await;
 }
+
+#[tokio::test]
+async fn a_job_that_closes_its_terminal_before_it_exits_keeps_its_status() {
+    let fixture = Fixture::new();
+    let host = fixture.host().await;
+    let mut job = fixture.job("host1-1", "exec <&- >&- 2>&-; sleep 0.3; exit 3");
+    job.config.tty = true;
+    let request = AttachRequest { job_id: job.id.clone(), flags: attach::FLAG_STDOUT, ..AttachRequest::default() };
+    let (_sender, mut receiver) = host.client.attach(&request).await.unwrap();
+    assert_eq!(receiver.next().await.unwrap(), Some(Frame::Waiting));
+
+    host.client.add_job(&job).await.unwrap();
+
+    receiver.attached().await.unwrap();
+    assert_eq!(receiver.next().await.unwrap(), Some(Frame::Exit(3)));
+    host.detach().await;
+}
