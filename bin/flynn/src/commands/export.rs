@@ -81,6 +81,7 @@ impl<W: Write> Export<'_, W> {
         for copies in extras.named_resources.iter().map(|attachment| attachment.variables_as(&attachment.name)) {
             exported.env.retain(|name, value| copies.get(name) != Some(value));
         }
+        flynn_backup::runner::mask_stack(&mut exported);
         self.archive.json("release.json", &exported)?;
         self.image(&release).await?;
         if let Some(formation) = controller.counts(&app.id, &release.id).await? {

@@ -88,9 +88,14 @@ struct Contents {
 impl Contents {
     /// Reads and verifies all members first, so that an incomplete archive creates nothing.
     fn read(archive: &Archive) -> Result<Self, Failure> {
+        let mut release: Option<Release> = archive.json("release.json")?;
+        if let Some(release) = &mut release {
+            flynn_backup::runner::unmask_stack(release);
+        }
+
         let contents = Self {
             app: archive.json("app.json")?.ok_or_else(|| Failure::new("missing app.json"))?,
-            release: archive.json("release.json")?,
+            release,
             artifacts: archive.json("artifacts.json")?.unwrap_or_default(),
             formation: archive.json("formation.json")?,
             routes: archive.json("routes.json")?.unwrap_or_default(),

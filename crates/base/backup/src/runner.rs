@@ -2,10 +2,34 @@
 
 use std::collections::BTreeMap;
 
+use flynn_types::controller::Release;
+
 /// The app whose environment lists the images.
 pub const RECEIVER: &str = "gitreceive";
 /// The release metadata key for the stack that the slug was built for.
 pub const STACK: &str = "slugrunner.stack";
+
+/// The release metadata key that holds the stack while [`STACK`] names [`GO_STACK`] instead.
+const ACTUAL_STACK: &str = "slugrunner.actual-stack";
+/// The newest stack that Go Flynn's client imports.
+pub const GO_STACK: &str = "heroku-18";
+
+/// Renames the stack of a slug, because Go Flynn's client refuses to import a stack that it does not know.
+pub fn mask_stack(release: &mut Release) {
+    let Some(stack) = release.meta.get_mut(STACK) else { return };
+    if !["", "cedar-14", GO_STACK, "container"].contains(&stack.as_str()) {
+        let actual = std::mem::replace(stack, GO_STACK.to_owned());
+        release.meta.insert(ACTUAL_STACK.to_owned(), actual);
+    }
+}
+
+/// Undoes [`mask_stack`]. Returns whether the stack was masked.
+pub fn unmask_stack(release: &mut Release) -> bool {
+    let actual = release.meta.remove(ACTUAL_STACK);
+    let Some((stack, actual)) = release.meta.get_mut(STACK).zip(actual) else { return false };
+    *stack = actual;
+    true
+}
 
 /// Returns the id of the image for the stack (`heroku-24`, `cedar-14`), or else of the default or newest image. The
 /// flag is true if the image matches the stack.

@@ -15,7 +15,7 @@ use flynn_types::access::{AUTHOR_HEADER, SECRETS_HEADER};
 use flynn_types::error::ApiError;
 
 use super::openapi::Operation;
-use super::request_log;
+use super::{go_client, request_log};
 use crate::auth::{self, Caller, IssuedToken, PathParameters, Permission, Rights};
 use crate::error::{Error, Result, forbidden};
 use crate::state::ApiState;
@@ -84,7 +84,12 @@ async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Requ
         return Err(forbidden("this credential is not allowed to perform this operation on the controller"));
     }
     let Path(parameters) = request.extract_parts::<Path<PathParameters>>().await.map_err(|_| Error::NotFound)?;
-    let app = operation.permission.check(api, &caller, &parameters).await?;
+    let app = match operation.permission.check(api, &caller, &parameters).await {
+        Err(Error::NotFound) if caller.is_admin() && go_client::is_sender(request.headers()) => {
+            return go_client::placeholder(operation, &parameters).ok_or(Error::NotFound);
+        }
+        app => app?,
+    };
 
     let revocation = revocation::watch(api, &caller, token, operation.permission, app.as_ref());
     request.extensions_mut().insert(revocation.clone());

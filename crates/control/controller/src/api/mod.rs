@@ -14,6 +14,7 @@ mod endpoints;
 mod environment;
 mod event;
 mod formation;
+mod go_client;
 mod history;
 mod job;
 mod log;

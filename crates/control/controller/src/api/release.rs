@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
 use flynn_types::access::{Action, WithAuthor};
 use flynn_types::controller::{App, AppRelease, EventType, NewJob, Release};
 use flynn_types::error::{ApiError, ErrorCode};
@@ -20,6 +21,7 @@ use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
+use crate::api::go_client;
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::{AppData, attachments};
 use crate::audit;
@@ -102,14 +104,15 @@ async fn create(
     };
     let id = ReleaseUuid(if release.id.is_empty() { Uuid::new_v4() } else { uuid("id", &release.id)? });
     let app_id = AppUuid(uuid("app_id", &release.app_id)?);
-    let artifacts =
-        release.artifact_ids.iter().map(|id| uuid("artifacts", id).map(ArtifactUuid)).collect::<Result<Vec<_>>>()?;
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app_id.to_string()).await.map_err(|err| match err {
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
     caller.require(change.sql(), Action::Deploy, &app.id).await?;
+    go_client::unmask(change.sql(), &app, &mut release).await?;
+    let artifacts =
+        release.artifact_ids.iter().map(|id| uuid("artifacts", id).map(ArtifactUuid)).collect::<Result<Vec<_>>>()?;
     let current = current_of(change.sql(), &app).await?;
     let data = AppData::of(change.sql(), &app).await?;
     let present = data.add_to(current.clone().unwrap_or_default());
@@ -167,6 +170,15 @@ pub(super) async fn current_of(sql: &mut PgConnection, app: &App) -> Result<Opti
     }
 }
 
+/// Returns the environment of a system app, which is empty if the cluster lacks the app.
+pub(super) async fn system_env(sql: &mut PgConnection, name: &str) -> Result<BTreeMap<String, String>> {
+    match store::app::get(sql, name).await {
+        Ok(app) if app.is_system() => Ok(current_of(sql, &app).await?.unwrap_or_default().env),
+        Ok(_) | Err(Error::NotFound) => Ok(BTreeMap::new()),
+        Err(err) => Err(err),
+    }
+}
+
 /// Refuses a release that could never run.
 fn check(release: &Release, current: Option<&Release>) -> Result<()> {
     rules::first_problem(release, current).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
@@ -199,9 +211,17 @@ fn normalized(mut release: Release) -> Result<Release> {
     Ok(release)
 }
 
-async fn current(State(api): State<ApiState>, caller: Caller, Authorized(app): Authorized) -> Result<Json<Release>> {
+async fn current(
+    State(api): State<ApiState>,
+    caller: Caller,
+    headers: HeaderMap,
+    Authorized(app): Authorized,
+) -> Result<Json<Release>> {
     let mut sql = api.sql().await?;
-    let release = store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?;
+    let mut release = store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?;
+    if go_client::is_sender(&headers) {
+        go_client::mask(&app, &mut release);
+    }
     if app.is_system() && !caller.may(Action::Reveal, &store::access::get(&mut sql, app.uuid()?).await?) {
         audit::mark_harmless();
         return Ok(Json(access::as_tool(release, &caller)));

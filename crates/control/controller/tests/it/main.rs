@@ -12,6 +12,7 @@ mod events;
 mod faults;
 mod fixture;
 mod formations;
+mod go_client;
 mod hosts;
 mod inputs;
 mod jobs;

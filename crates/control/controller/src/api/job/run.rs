@@ -81,7 +81,7 @@ pub(super) async fn run(
     State(api): State<ApiState>,
     caller: Caller,
     revocation: Revocation,
-    Authorized(app): Authorized,
+    Authorized(mut app): Authorized,
     mut request: Request,
 ) -> Result<Response> {
     let mut mode = AttachMode::of(&request);
@@ -89,6 +89,12 @@ pub(super) async fn run(
     let Input(mut new) = Input::<NewJob>::from_request(request, &()).await?;
 
     let mut sql = api.sql().await?;
+    if mode == AttachMode::Plain
+        && !caller.is_bound_by_teams()
+        && let Some(blobstore) = super::transfer::move_to_blobstore(&mut sql, &mut new).await?
+    {
+        app = blobstore;
+    }
     if !caller.may(Action::Run, &store::access::get(&mut sql, app.uuid()?).await?) {
         new = super::transfer::confine(&mut sql, &caller, &app, &new).await?;
         // The caller could not attach to a job of the blob store again.

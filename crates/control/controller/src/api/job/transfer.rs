@@ -13,6 +13,25 @@ use crate::{audit, store};
 pub(super) const BLOBSTORE: &str = "blobstore";
 const CURL: [&str; 4] = ["curl", "--silent", "--show-error", "--fail"];
 
+/// Go Flynn's client runs the blob store's release in the user's app, whose jobs can neither reach the store nor have its
+/// key. This turns such a job into one of the blob store, and returns that app. The caller's rights to it are not checked.
+pub(super) async fn move_to_blobstore(sql: &mut PgConnection, job: &mut NewJob) -> Result<Option<App>> {
+    let [program, .., url] = job.args.as_slice() else { return Ok(None) };
+    if program != "curl" || !url.starts_with("http://blobstore.discoverd/") || job.release_env {
+        return Ok(None);
+    }
+    let blobstore = match store::app::get(sql, BLOBSTORE).await {
+        Ok(app) if app.is_system() && app.release_id == job.release_id => app,
+        Ok(_) | Err(Error::NotFound) => return Ok(None),
+        Err(err) => return Err(err),
+    };
+
+    job.release_env = true;
+    // The client looks only at the exit status of an upload.
+    job.args.insert(1, "--fail".to_owned());
+    Ok(Some(blobstore))
+}
+
 pub(super) async fn confine(
     sql: &mut PgConnection,
     caller: &Caller,
