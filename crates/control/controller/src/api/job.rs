@@ -144,6 +144,13 @@ async fn record(State(api): State<ApiState>, Input(job): Input<Job>) -> Result<J
     if let Some(line) = log_lines::of(change.sql(), &stored, state_before).await? {
         change.log(&stored.app_id, line);
     }
+    // The scheduler reports only a job's latest state, but clients wait for the `up` of even the shortest one-off job.
+    let has_run =
+        stored.state.is_some_and(JobState::is_terminal) && stored.exit_status.is_some() && stored.host_error.is_none();
+    if has_run && stored.kind.is_empty() && matches!(state_before, None | Some(JobState::Starting)) {
+        let up = Job { state: Some(JobState::Up), exit_status: None, ..stored.clone() };
+        change.emit(NewEvent::new(EventType::Job, id, &up).app(app_id).unique(format!("{id}|up|")));
+    }
     change.emit(event);
     change.commit().await?;
     Ok(Json(stored))

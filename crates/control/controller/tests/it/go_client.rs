@@ -4,7 +4,7 @@ use axum::http::Method;
 use flynn_types::controller::{App, Formation, Release};
 use serde_json::{Value, json};
 
-use crate::fixture::{Controller, KEY, Response, authorization};
+use crate::fixture::{Controller, KEY, Response, authorization, data};
 
 async fn get(controller: &Controller, path: &str) -> Response {
     let authorization = authorization(KEY);
@@ -68,4 +68,31 @@ async fn an_exported_slug_is_imported_on_its_own_stack() {
     // Stored copies of the added variables would keep naming the old image after an update.
     let changed = set_release(&controller, &json!({ "app_id": receiver.app_id, "env": receiver.env })).await;
     assert_eq!(json!(changed.env), images);
+}
+
+#[tokio::test]
+async fn a_route_may_use_a_port_that_only_the_router_names() {
+    let controller = Controller::start().await;
+    system_app(&controller, "router", &json!({ "ADDITIONAL_HTTP_PORTS": "81,8080" })).await;
+    controller.app("shop").await;
+
+    let route = json!({ "type": "http", "service": "shop-web", "domain": "shop.test", "port": 8080 });
+    assert_eq!(controller.post("/apps/shop/routes", &route).await.json::<Value>()["port"], 8080);
+}
+
+#[tokio::test]
+async fn a_short_one_off_job_has_an_up_event() {
+    let controller = Controller::start().await;
+    let app = controller.app("shop").await;
+    let release = controller.release(&app, &[]).await;
+    let uuid = "11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
+    let mut job = json!({ "uuid": uuid, "app": app.id, "release": release.id, "state": "starting" });
+    controller.put("/apps/shop/jobs/x", &job).await.json::<Value>();
+
+    job["state"] = json!("down");
+    job["exit_status"] = json!(0);
+    controller.put("/apps/shop/jobs/x", &job).await.json::<Value>();
+
+    let states: Vec<_> = controller.events("job").await.iter().map(|event| data(event)["state"].clone()).collect();
+    assert_eq!(states, ["starting", "up", "down"]);
 }

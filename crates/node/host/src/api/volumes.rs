@@ -54,7 +54,12 @@ pub(super) async fn create(
     let info = if body.is_empty() {
         VolumeInfo::default()
     } else {
-        serde_json::from_slice(&body).map_err(|_| ApiError::syntax())?
+        let mut request: serde_json::Value = serde_json::from_slice(&body).map_err(|_| ApiError::syntax())?;
+        // Go Flynn's library sends an empty type for the default.
+        if request["type"].as_str() == Some("") {
+            request["type"] = "data".into();
+        }
+        serde_json::from_value(request).map_err(|_| ApiError::syntax())?
     };
     host.runner().volumes.create(info, &provider).await.map(JsonResponse).map_err(failure)
 }

@@ -128,3 +128,15 @@ async fn a_snapshot_moves_between_hosts_and_later_ones_are_smaller() {
     source.detach().await;
     target.detach().await;
 }
+
+#[tokio::test]
+async fn an_empty_type_means_a_data_volume() {
+    let dir = Dir::new();
+    let host = TestHost::start(&dir).await;
+
+    let request = json!({"id": "", "type": "", "created_at": "0001-01-01T00:00:00Z"});
+    let created = host.json("POST", "/storage/providers/default/volumes", &request).await;
+
+    assert_eq!((created.status, &created.json()["type"]), (200, &json!("data")));
+    host.detach().await;
+}

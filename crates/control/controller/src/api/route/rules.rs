@@ -9,7 +9,8 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::domain;
-use crate::config::Ports;
+use crate::api::release;
+use crate::config::{Ports, vars};
 use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::store;
@@ -145,6 +146,7 @@ async fn check(
     id: Option<Uuid>,
     has_certificate: bool,
 ) -> Result<()> {
+    let ports = with_router_ports(change.sql(), ports.clone()).await?;
     if route.kind == RouteKind::Tcp {
         let taken_by_router = ports.http.contains(&route.port) || ports.https.contains(&route.port);
         if RESERVED.contains(&route.port) || taken_by_router {
@@ -169,4 +171,17 @@ async fn check(
     }
     let is_taken = store::route::has_http(sql, &route.domain, route.port, &route.path, id).await?;
     if is_taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) }
+}
+
+/// Adds the ports from the router's own environment, so that an operator sets them only there.
+async fn with_router_ports(sql: &mut sqlx::PgConnection, mut ports: Ports) -> Result<Ports> {
+    let env = release::system_env(sql, "router").await?;
+    for (name, list) in
+        [(vars::ADDITIONAL_HTTP_PORTS, &mut ports.http), (vars::ADDITIONAL_HTTPS_PORTS, &mut ports.https)]
+    {
+        if let Some(text) = env.get(name) {
+            list.extend(text.split(',').filter_map(|port| port.trim().parse::<u16>().ok()));
+        }
+    }
+    Ok(ports)
 }
