@@ -35,14 +35,19 @@ impl BuiltIn {
     }
 }
 
-/// Returns the first buildpack that detects the app.
-pub(super) fn choose(all: &[BuiltIn], dirs: &BuildDirs, hooks: &Hooks) -> Result<Buildpack, BuildError> {
+/// Returns the first buildpack that detects the app. An app with an empty `.buildpacks` may do without a buildpack.
+pub(super) fn choose(all: &[BuiltIn], dirs: &BuildDirs, hooks: &Hooks) -> Result<Option<Buildpack>, BuildError> {
     for built_in in all {
         if let Some(detected) = run_detect(&built_in.dir, dirs, hooks)? {
             output::title(format_args!("{detected} app detected"));
-            return Ok(Buildpack { dir: built_in.dir.clone(), detected });
+            return Ok(Some(Buildpack { dir: built_in.dir.clone(), detected }));
         }
     }
+    if dirs.app.join(".buildpacks").is_file() {
+        output::title("Using no buildpack, because .buildpacks is empty");
+        return Ok(None);
+    }
+
     output::title("Unable to select a buildpack");
     output::line("None of these is in the top folder of the code:");
     for built_in in all {

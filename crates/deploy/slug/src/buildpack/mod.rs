@@ -43,8 +43,9 @@ pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Re
     }
 
     let mut last = String::new();
-    if named.is_empty() {
-        let found = built_in::choose(&built_in, dirs, hooks)?;
+    if named.is_empty()
+        && let Some(found) = built_in::choose(&built_in, dirs, hooks)?
+    {
         last.clone_from(&found.detected);
         found.compile_and_release(dirs, hooks)?;
     }

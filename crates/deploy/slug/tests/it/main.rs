@@ -248,3 +248,10 @@ async fn a_cancelled_build_stops() {
     receiver.cancelled.cancel();
     assert!(matches!(build(&receiver.url, &fixture.dirs()).await, Err(BuildError::Cancelled)));
 }
+
+#[tokio::test]
+async fn an_empty_list_of_buildpacks_allows_a_build_without_any() {
+    let fixture = Fixture::new(&[(".buildpacks", ""), ("main.cob", "")]);
+    let result = fixture.build().await.unwrap();
+    assert!(fixture.slug(&result).join("app/main.cob").is_file());
+}
