@@ -57,7 +57,13 @@ impl From<ClientError> for Failure {
             ClientError::Status { status: 404, error } if error.code == ErrorCode::NotFound => {
                 Self::new("controller: resource not found")
             }
-            ClientError::Status { error, .. } => Self::new(format!("{}: {}", error.code.as_str(), error.message)),
+            ClientError::Status { error, .. } => {
+                let text = format!("{}: {}", error.code.as_str(), error.message);
+                match error.detail.as_ref().and_then(|detail| detail["reason"].as_str()) {
+                    Some(reason) => Self::new(format!("{text}: {reason}")),
+                    None => Self::new(text),
+                }
+            }
             ClientError::Connect { reason, .. } if reason.starts_with("pinned: ") => Self::new(reason).hint(
                 "the cluster has another certificate than the one you trusted; if that is right, run `flynn cluster update-pin`",
             ),

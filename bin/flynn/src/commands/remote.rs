@@ -39,6 +39,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     };
     let exists = remotes.iter().any(|existing| existing.name == remote);
     if exists && !arguments.has("--yes") && !may_replace(remote)? {
+        output::message("The remote was not created. To use another name, type `flynn remote add NAME`.");
         return Ok(());
     }
     let cluster = context.cluster()?;

@@ -140,10 +140,12 @@ fn parse(specs: &[&str]) -> Result<(Processes, Tags), Failure> {
             return Err(Failure::new(format!("ERROR: process quantities cannot be negative in {spec:?}")));
         }
         let host_tags: BTreeMap<_, _> = parts
+            .filter(|tag| !tag.is_empty())
             .map(|tag| tag.split_once('=').unwrap_or((tag, "true")))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        if !host_tags.is_empty() {
+        // A comma without tags removes the present tags.
+        if requested.contains(',') {
             tags.insert(kind.to_owned(), host_tags);
         }
         processes.insert(kind.to_owned(), count);
@@ -296,6 +298,12 @@ mod tests {
         ] {
             assert!(matches!(parse(&[spec]), Err(Failure::Message { text: actual, .. }) if actual == text), "{spec}");
         }
+    }
+
+    #[test]
+    fn a_trailing_comma_removes_the_tags() {
+        let (_, tags) = parse(&["web=1,"]).unwrap();
+        assert_eq!(serde_json::to_string(&tags).unwrap(), r#"{"web":{}}"#);
     }
 
     #[test]

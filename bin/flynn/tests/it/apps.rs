@@ -47,6 +47,8 @@ async fn remotes_are_added_later() {
     rig.home.git(&["init", "-q"]);
     let created = |name: &str| format!("Created remote {name} with url https://git.default.example.com/shop.git.\n");
     rig.flynn(&["-a", "shop", "remote", "add"]).await.assert_eq(0, "", &created("flynn"));
+    let declined = rig.home.flynn_with(&["remote", "add"], &[], "no\n").await;
+    assert!(declined.stderr.starts_with("The remote was not created."), "{}", declined.stderr);
     rig.flynn(&["remote", "add", "r"]).await.assert_eq(0, "", &created("r"));
     rig.flynn(&["info"]).await.assert_eq(1, "", "error: Multiple apps listed in git remotes, please specify one with the global -a option to disambiguate.\n\nAvailable Flynn remotes:\nflynn\nr\n");
     rig.flynn(&["create", "quoted", "--remote", "\"\""]).await.assert_eq(0, "", "Created quoted\n");
