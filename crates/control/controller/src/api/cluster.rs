@@ -62,7 +62,7 @@ async fn migrate_domain(
         return Err(invalid("domain", "must be a name in DNS, in ASCII and lower case"));
     }
     let mut change = api.change().await?;
-    let old_tls_cert = router_certificate(&mut change).await?;
+    let old_tls_cert = router_certificate(&mut change, &api.config.ca_cert).await?;
     let stored = store::cluster::insert_migration(change.sql(), &DomainMigration { old_tls_cert, ..input }).await?;
     let data = DomainMigrationEvent { domain_migration: Some(stored.clone()), error: String::new() };
     change.emit(NewEvent::new(EventType::DomainMigration, &stored.id, &data));
@@ -83,7 +83,7 @@ pub(crate) fn is_domain(text: &str) -> bool {
 }
 
 /// Returns the router's default certificate, or `None` before the router is deployed.
-async fn router_certificate(change: &mut Change) -> Result<Option<TlsCert>> {
+async fn router_certificate(change: &mut Change, ca_cert: &str) -> Result<Option<TlsCert>> {
     let release = match store::app::get(change.sql(), "router").await {
         Ok(router) => match ReleaseUuid::parse(&router.release_id) {
             Ok(id) => store::release::get(change.sql(), id).await?,
@@ -93,7 +93,10 @@ async fn router_certificate(change: &mut Change) -> Result<Option<TlsCert>> {
         Err(err) => return Err(err),
     };
     let var = |name: &str| release.env.get(name).cloned().unwrap_or_default();
-    Ok(Some(TlsCert { cert: var("TLSCERT"), key: var("TLSKEY"), ..TlsCert::default() }))
+    // A migration back may pass this certificate, and clients then need its authority and its pin.
+    let cert = var("TLSCERT");
+    let pin = flynn_certificate::pin(&cert).unwrap_or_default();
+    Ok(Some(TlsCert { ca_cert: ca_cert.to_owned(), cert, pin, key: var("TLSKEY") }))
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -60,6 +60,7 @@ const WORKER: &[&str] = &[
     "POST /apps/{app}",
     "POST /apps/{app}/route*",
     "PUT /apps/{app}/release",
+    "PUT /apps/{app}/routes/{kind}/{id}",
     "DELETE /apps/{app}/releases/{id}",
     "DELETE /apps/{app}/routes/*",
     "DELETE /providers/*",

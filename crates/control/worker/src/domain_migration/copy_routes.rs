@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use flynn_database::encryption::decrypt_json;
 use flynn_types::controller::{DomainMigration, TlsCert};
 use flynn_types::router::{Certificate, Route, RouteKind};
 
@@ -75,6 +76,39 @@ fn route_copies(routes: &[Route], migration: &DomainMigration, certificate: &Tls
 }
 
 impl Migrator<'_> {
+    /// Gives the new certificate to the routes that remain from an earlier use of the domain. Clients pin the new
+    /// certificate, so the former one would lock them out.
+    pub(super) async fn replace_former_certificates(
+        &self,
+        domain: &str,
+        certificate: &TlsCert,
+    ) -> Result<(), MigrationError> {
+        let query = sqlx::query("SELECT old_tls_cert FROM domain_migrations WHERE old_domain = $1");
+        let mut former = BTreeSet::new();
+        for row in query.bind(domain).fetch_all(&self.context.pool).await? {
+            let old: TlsCert = decrypt_json(&row, "old_tls_cert")?;
+            former.insert(old.cert.trim().to_owned());
+        }
+
+        let controller = &self.context.controller;
+        let routes = self.retry(async || controller.routes().await).await?;
+        for route in routes {
+            let Ok(mut route) = route else { continue };
+            let is_in_domain = replace_suffix(&route.domain, domain, domain).is_some();
+            let has_former = route.key_pair().is_some_and(|(cert, _)| former.contains(cert.trim()));
+            if !is_in_domain || !has_former {
+                continue;
+            }
+
+            self.ensure_active().await?;
+            let Some(app) = route.parent_ref.strip_prefix("controller/apps/").map(str::to_owned) else { continue };
+            route.tls_cert.clone_from(&certificate.cert);
+            route.tls_key.clone_from(&certificate.key);
+            self.retry(async || controller.update_route(&app, "http", &route.id, &route).await).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn add_routes(
         &self,
         migration: &DomainMigration,

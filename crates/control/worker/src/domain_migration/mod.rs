@@ -77,6 +77,7 @@ impl Migrator<'_> {
         for change in redeploy_system_apps::changes(&migration.domain, &certificate) {
             self.redeploy_app(&change).await?;
         }
+        self.replace_former_certificates(&migration.domain, &certificate).await?;
         self.add_routes(&migration, &certificate).await?;
         self.finish(id, migration).await
     }

@@ -113,7 +113,10 @@ async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
     assert_eq!(moved.certificate.as_ref().expect("with a certificate").cert.trim(), issued.cert.trim());
     // Migrating back creates no duplicate routes.
     let back = enqueue_reverse_migration(&cluster).await;
-    wait_until_migrated(&cluster, &back).await;
+    let pinned = wait_until_migrated(&cluster, &back).await.tls_cert.expect("one was made");
+    let routes: Vec<Route> = cluster.get("/routes").await;
+    let former = routes.iter().find(|route| route.domain == "own.old.example").expect("kept");
+    assert_eq!(former.certificate.as_ref().expect("with a certificate").cert.trim(), pinned.cert.trim());
     assert_eq!(env(&cluster, "controller").await["DEFAULT_ROUTE_DOMAIN"], OLD);
     assert_eq!(domains(&cluster).await.len(), expected.len());
     let first: Option<bool> = sqlx::query_scalar("SELECT bool_and(finished_at IS NOT NULL) FROM domain_migrations")
