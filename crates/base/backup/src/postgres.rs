@@ -4,7 +4,9 @@
 //! An app owns its database, but not all that is in it: some extensions and the schema `public` belong to the server.
 
 /// Writes the database as SQL to standard output.
-pub const DUMP_SQL: &str = include_str!("postgres/dump.sh");
+pub const DUMP_SQL: &str = concat!(include_str!("postgres/dump_custom.sh"), include_str!("postgres/dump.sh"));
+/// Writes the database in PostgreSQL's custom format to standard output.
+pub const DUMP_CUSTOM: &str = concat!(include_str!("postgres/dump_custom.sh"), "dump_custom");
 /// Restores what [`DUMP_SQL`] or `pg_dump` wrote, from standard input.
 pub const RESTORE: &str = include_str!("postgres/restore.sh");
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use flynn_backup::postgres::DUMP_CUSTOM;
 use flynn_controller_client::Client;
 use flynn_types::controller::NewJob;
 
@@ -76,7 +77,7 @@ impl ArchivedDatabase {
     ) -> Result<(), Failure> {
         let database = self.of(controller, app, env).await?;
         let job = match self.provider {
-            "postgres" => database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"]),
+            "postgres" => database.job(["bash", "-c", DUMP_CUSTOM]),
             "redis" => database.job(database.redis_command("/bin/dump-flynn-redis")?),
             "mongodb" => database.mongo_tool("/bin/dump-flynn-mongodb"),
             _ => database.job([

@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use flynn_backup::postgres::{DUMP_SQL, RESTORE, environment};
+use flynn_backup::postgres::{DUMP_CUSTOM, DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
 use super::{Database, files, with_arguments};
@@ -49,7 +49,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let format = Format::choose(requested, file)?;
             let database = find(context, arguments).await?;
             let job = match format {
-                Format::Custom => database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"]),
+                Format::Custom => database.job(["bash", "-c", DUMP_CUSTOM]),
                 Format::Sql => script(&database, DUMP_SQL, 1),
             };
             database.dump(job, arguments).await?;

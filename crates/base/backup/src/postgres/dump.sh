@@ -3,7 +3,7 @@
 # `pg_dump --clean` alone would drop extensions and write comments on them, which only their owner may do: the server's.
 set -eo pipefail
 dump=$FOLDER/dump
-pg_dump --format=custom --compress=1 --no-owner --no-acl --file=$dump
+dump_custom --compress=1 --file=$dump
 pg_restore --list $dump >$FOLDER/list
 
 to_sql() {
