@@ -34,6 +34,7 @@ mod files_are_on_two_hosts;
 mod files_move_to_buckets;
 mod firewalls_allow_deployments;
 mod formations_run;
+mod go_flynn_users_move_in;
 mod hosts_admit_only_members;
 mod hosts_are_cut_off;
 mod hosts_come_and_go;

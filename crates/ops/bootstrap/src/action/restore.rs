@@ -26,6 +26,8 @@ const MAX_OUTPUT: usize = 1 << 20;
 
 /// Removes the old cluster's jobs and volumes from its database, and scales its system apps to zero.
 const CLEANUP_SQL: &str = include_str!("restore/forget.sql");
+/// Adapts the owners, images and providers in a backup of Go Flynn.
+const FROM_GO_SQL: &str = include_str!("restore/from_go.sql");
 /// Lists the old cluster's system apps.
 const SYSTEM_APPS_SQL: &str = include_str!("restore/apps.sql");
 
@@ -38,6 +40,7 @@ set -eo pipefail
 gzip --decompress | PGOPTIONS="-c synchronous_commit=off" psql --quiet --output=/dev/null --dbname=postgres
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --single-transaction --dbname="$CONTROLLER" \
   --set=images="$IMAGES" --file=- <<< "$FORGET"
+psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --set=images="$IMAGES" --file=- <<< "$FROM_GO"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --command="$APPS"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --file=- <<< "$KEYS"
 "#;
@@ -91,6 +94,9 @@ impl Restore {
         for error in &errors {
             context.info(error);
         }
+        for warning in String::from_utf8_lossy(&result.stderr).lines().filter(|line| line.starts_with("Warning: ")) {
+            context.info(warning);
+        }
         context.restore_secrets(&apps)?;
         Outcome::secret(&RestoreOutput { apps })
     }
@@ -114,7 +120,12 @@ fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 2]) ->
     env.extend(
         postgres.release.env.iter().filter(|(name, _)| name.starts_with("PG")).map(|(k, v)| (k.clone(), v.clone())),
     );
-    let own = [("FORGET", CLEANUP_SQL.to_owned()), ("APPS", SYSTEM_APPS_SQL.to_owned()), ("KEYS", KEYS_SQL.to_owned())];
+    let own = [
+        ("FORGET", CLEANUP_SQL.to_owned()),
+        ("FROM_GO", FROM_GO_SQL.to_owned()),
+        ("APPS", SYSTEM_APPS_SQL.to_owned()),
+        ("KEYS", KEYS_SQL.to_owned()),
+    ];
     env.extend(own.into_iter().chain(extra_env).map(|(name, value)| (name.to_owned(), value)));
     Job {
         id: JobId::new(&host.id, Uuid::new_v4()).to_string(),
