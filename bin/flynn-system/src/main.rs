@@ -19,6 +19,7 @@ mod postgres_upgrade;
 mod restore;
 mod router;
 mod scheduler;
+mod scratch;
 mod status;
 mod supervise;
 mod worker;
@@ -75,6 +76,9 @@ enum Component {
     PostgresUpgrade(postgres_upgrade::Step),
     /// Restores the apps of a backup from standard input, in a job of `flynn cluster restore`
     Restore(restore::Options),
+    /// Restores a backup or an archived log into a temporary server
+    #[command(subcommand, hide = true)]
+    Scratch(scratch::Task),
     /// Dumps the databases for a cluster backup
     #[command(hide = true)]
     PgDumpall(pg_dumpall::Options),
@@ -151,6 +155,7 @@ fn main() -> ExitCode {
         Component::PostgresUpgrade(step) => postgres_upgrade::run(step).map(|()| ExitCode::SUCCESS),
         Component::Restore(options) => restore::run(options),
         Component::Router(options) => router::run(&options, &vars),
+        Component::Scratch(task) => scratch::run(task),
         Component::Scheduler => scheduler::run().map(|()| ExitCode::SUCCESS),
         Component::Status => status::run().map(|()| ExitCode::SUCCESS),
         Component::Worker => worker::run().map(|()| ExitCode::SUCCESS),

@@ -51,6 +51,9 @@ async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
     let key_sql = key_sql(discovery, &keys).await?;
     let appendix = async |output: &mut Stdout| {
         output.write_all(key_sql.as_bytes()).await?;
+        if var(flynn_backup::complete::WITHOUT_INSTANCES).is_some() {
+            return Ok(());
+        }
         instances::append(discovery, &server, output).await.map_err(|err| std::io::Error::other(format!("{err:#}")))
     };
 

@@ -12,6 +12,9 @@ pub(crate) struct Options {
     /// An empty directory with room for all databases of the backup
     #[arg(long, default_value = "/data")]
     folder: PathBuf,
+    /// Makes an earlier version refuse a request that it would misunderstand
+    #[arg(long = "extended-request", hide = true)]
+    _extended_request: bool,
 }
 
 /// Restores the backup. Exits with 1 if some apps could not be restored.

@@ -23,12 +23,29 @@ pub(crate) fn parse_time(
     let date = text.parse::<NaiveDate>().ok().map(|date| date.and_time(NaiveTime::MIN).and_utc());
 
     let time = relative.or(date).or_else(|| text.parse().ok());
-    time.ok_or_else(|| Failure::new(format!("{text:?} is no time: use one such as 12h, 30d, 1y or 2030-06-30")))
+    time.ok_or_else(|| {
+        Failure::new(format!(
+            "{text:?} is no time: use one such as 12h, 30d, 1y or 2030-06-30, or 2030-06-30T14:05:00Z with its zone"
+        ))
+    })
+}
+
+/// Turns `10 minutes ago` into `10m`, and leaves other texts as they are.
+fn abbreviated(text: &str) -> String {
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        [count, unit, "ago"] if ["second", "minute", "min", "hour", "day"].contains(&unit.trim_end_matches('s')) => {
+            format!("{count}{unit:.1}")
+        }
+        _ => text.to_owned(),
+    }
 }
 
 /// Reads an option whose distance, such as `2h`, lies in the past.
 pub(crate) fn past(arguments: &Arguments, option: &str) -> Result<Option<GoTime>, Failure> {
-    arguments.value(option).map(|text| parse_time(text, DateTime::checked_sub_signed).map(GoTime::from)).transpose()
+    arguments
+        .value(option)
+        .map(|text| parse_time(&abbreviated(text), DateTime::checked_sub_signed).map(GoTime::from))
+        .transpose()
 }
 
 #[cfg(test)]
@@ -41,6 +58,7 @@ mod tests {
 
         assert_eq!(parse("2030-06-30"), parse("2030-06-30T02:00:00+02:00"));
         assert_eq!((parse("721h").unwrap() - Utc::now()).num_days(), 30);
+        assert_eq!(["10 minutes ago", "1 day ago", "2 months ago"].map(abbreviated), ["10m", "1d", "2 months ago"]);
         for wrong in ["", "d", "30", "-1d", "4000000000y", "30.06.2030", "é"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 const MOUNT_SCRIPT: &str = r#"
     mount --bind -o ro "$IMAGE_ROOT" "$IMAGE_ROOT"
     mount --bind /dev "$IMAGE_ROOT/dev"
+    mount -t tmpfs tmpfs "$IMAGE_ROOT/dev/shm"
     mount -t proc proc "$IMAGE_ROOT/proc"
     mount --bind -o ro /sys "$IMAGE_ROOT/sys"
     mount -t tmpfs tmpfs "$IMAGE_ROOT/tmp"

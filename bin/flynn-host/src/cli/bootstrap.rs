@@ -1,5 +1,8 @@
 //! `flynn-host bootstrap`.
 
+use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,6 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_bootstrap::{Format, Manifest, Options, Report, STANDARD_MANIFEST};
+use flynn_destination::{Bucket, names, streams};
+use flynn_types::backup::Destination;
 
 use super::cluster::connect;
 use super::{Outcome, print};
@@ -43,10 +48,13 @@ pub(super) struct Bootstrap {
     /// File that records progress, including secrets
     #[arg(long, value_name = "FILE", default_value = STATE)]
     state: PathBuf,
-    /// Restore the cluster from this file of `flynn cluster backup`
+    /// Restore the cluster from this file of `flynn cluster backup`, or from the URL of its backups' destination
     #[arg(long, value_name = "FILE")]
     from_backup: Option<PathBuf>,
-    /// File with the age key for a backup that was made with --recipient
+    /// The backup to take from the destination [default: the last good one]
+    #[arg(long, value_name = "ID", requires = "from_backup")]
+    backup_id: Option<String>,
+    /// File with the key of the destination, or of a backup that was made with --recipient
     #[arg(long, value_name = "FILE", requires = "from_backup")]
     identity: Option<PathBuf>,
     /// Get certificates from Let's Encrypt for the platform and all apps; accepts its terms of service
@@ -69,9 +77,15 @@ fn parse_email(text: &str) -> Result<String, &'static str> {
 }
 
 impl Bootstrap {
-    pub(super) async fn run(self) -> Outcome {
+    pub(super) async fn run(mut self) -> Outcome {
         let min_hosts = self.min_hosts()?;
         let manifest = Manifest::parse(&self.manifest()?, &self.images)?;
+        let downloaded = self.download().await?;
+        if let Some(file) = &downloaded {
+            // The file has no name, so no interruption can leave its secrets behind.
+            (self.from_backup, self.identity) = (Some(format!("/proc/self/fd/{}", file.as_raw_fd()).into()), None);
+        }
+
         let peers: Vec<_> = self.peer_ips.iter().map(|ip| ip.trim()).filter(|ip| !ip.is_empty()).collect();
         let hosts = match peers.as_slice() {
             [] => vec![format!("http://127.0.0.1:{API_PORT}")],
@@ -102,6 +116,30 @@ impl Bootstrap {
         let var = move |name: &str| if name == "ACME_EMAIL" { self.email.clone() } else { var(name) };
         flynn_bootstrap::bootstrap(manifest, options, Report::new(format, out), var).await?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Fetches and decrypts the backup if it is at a destination.
+    async fn download(&self) -> anyhow::Result<Option<File>> {
+        let Some(url) = self.from_backup.as_deref().and_then(Path::to_str).filter(|text| text.contains("://")) else {
+            anyhow::ensure!(self.backup_id.is_none(), "--backup-id needs the URL of a destination instead of a file");
+            return Ok(None);
+        };
+        let key_file = self.identity.as_ref().context("name the file with the destination's key by --identity")?;
+        let key = std::fs::read(key_file).with_context(|| format!("read {}", key_file.display()))?;
+        let bucket = Bucket::open(&Destination::from_vars(url, flynn_text::decode(&key)?.to_string().into(), var))?;
+        let id = match &self.backup_id {
+            Some(id) => id.clone(),
+            None => bucket.last_good_backup().await.with_context(|| format!("look into {url}"))?,
+        };
+
+        let _ = writeln!(std::io::stderr(), "Downloading the backup {id}...");
+        let folder = std::path::absolute(&self.state)?.with_file_name("");
+        std::fs::create_dir_all(&folder)?;
+        let mut file = tempfile::tempfile_in(folder)?;
+        let copying = streams::consume(bucket.read(&names::archive(&id)).await?, |archive| {
+            std::io::copy(archive, &mut file).map(|_| file)
+        });
+        Ok(Some(copying.await.with_context(|| format!("read the backup {id}"))?))
     }
 
     fn min_hosts(&self) -> anyhow::Result<usize> {

@@ -11,6 +11,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Stdout};
 use tokio_util::io::StreamReader;
 
 const ROW_BYTES: u64 = 1 << 20;
+const HAS_VOLUMES: &str = "SELECT EXISTS (SELECT FROM public.volumes JOIN public.apps a USING (app_id)
+    WHERE state = 'created' AND NOT delete_on_stop AND a.deleted_at IS NULL AND a.meta->>'flynn-system-app' IS DISTINCT FROM 'true')";
 
 /// Fails if any database cannot be dumped whole.
 pub(super) async fn append(
@@ -20,6 +22,11 @@ pub(super) async fn append(
 ) -> anyhow::Result<()> {
     let Some(database) = owners::controller_database(discovery).await? else { return Ok(()) };
     let mut sql = flynn_database::connect(&server.clone().database(&database)).await?;
+    if sqlx::query_scalar(HAS_VOLUMES).fetch_one(&mut sql).await? {
+        let note = b"Left out: the volumes of apps. Update the flynn client to back them up.\n";
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), note);
+    }
+
     let query =
         "SELECT external_id FROM public.resources WHERE deleted_at IS NULL AND starts_with(external_id, '/instances/')";
     let tenants: Vec<String> = sqlx::query_scalar(query).fetch_all(&mut sql).await?;

@@ -48,8 +48,10 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster network disallow <cidr>
        flynn cluster network isolate [-y]
        flynn cluster network open
-       flynn cluster backup [-q] [--file <file>] [--recipient <keys>]
-       flynn cluster restore [-y] [-q] [--file <file>] [--identity <file>]
+       flynn cluster backup [-q] [--file <file>] [--recipient <keys>] [--no-volumes]
+       flynn cluster restore [-y] [-q] [--file <file>] [--identity <file>] [--app <app>]
+         [--as <name>]
+       flynn cluster restore --backup=<id> [-y] [--app <app>] [--as <name>]
        flynn cluster restore --check [--file <file>] [--identity <file>]
        flynn cluster scale-out
        flynn cluster upgrade-database [-y] [--check] [--rollback]
@@ -58,8 +60,7 @@ Manage the clusters configured in ~/.flynnrc
 
 `flynn-host bootstrap` ends with the `flynn cluster add` line of its cluster, and `flynn-host
 cli-add-command` prints it again. `update-pin` trusts the certificate that the cluster has now.
-`log-sink` sends the logs of all apps to a syslog server as well. `backup` writes all apps,
-databases and pushed code into a file, which appears when it is complete. `restore` brings those
+`log-sink` sends the logs of all apps to a syslog server as well. `backup` writes all apps, databases, volumes and code into a file, which appears when it is complete. `restore` brings those
 apps into this cluster, with their data: it says which apps it will replace, and asks. All others
 stay, and so do the cluster's own domain and keys. With `--check` it only checks the file, and says
 how new hosts become the old cluster.
@@ -97,6 +98,10 @@ Options:
   --file=<file>            instead of standard output or input
   --recipient=<keys>       encrypt the backup for these public keys of age, separated by commas
   --identity=<file>        the private key of age for an encrypted backup
+  --no-volumes             leave the volumes of apps out
+  --backup=<id>            one that `flynn backup` lists, or `latest` for the last good one
+  --app=<app>              restore only this app, and leave the others alone
+  --as=<name>              restore that app as a copy with this name
   --check                  change nothing
   -q, --quiet              without progress
   --json                   as JSON

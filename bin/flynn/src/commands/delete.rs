@@ -11,12 +11,15 @@ use crate::failure::Failure;
 use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
-pub(super) const HELP: &str = "usage: flynn delete [-y] [-r <remote>]
+pub(super) const HELP: &str = "usage: flynn delete [-y] [--purge] [-r <remote>]
 
-Delete an app with its releases, routes and databases
+Delete an app with its releases, routes, databases and volumes
+
+Its data stays for seven days, in which `flynn undelete` brings the app back.
 
 Options:
   -r, --remote=<remote>  git remote to remove, `flynn` by default; \"\" for none
+  --purge                delete its data at once
   -y, --yes              skip the confirmation prompt
 ";
 
@@ -32,7 +35,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     // Read before the request, so that the deletion event cannot be missed.
     let newest = controller.newest_event().await?;
-    controller.delete_app(&app.id).await?;
+    if arguments.has("--purge") {
+        controller.purge_app(&app.id).await?;
+    } else {
+        controller.delete_app(&app.id).await?;
+    }
     let mut events = controller.events(&format!("object_types=app_deletion&object_id={}", app.id), Some(newest));
     let deletion = loop {
         let Ok(event) = tokio::time::timeout(IDLE_TIMEOUT, events.next()).await else {
@@ -59,5 +66,6 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         count(deletion.deleted_releases.map(|list| list.len())),
         count(deletion.deleted_resources.map(|list| list.len())),
     ));
+    super::undelete::mention(&controller, &app.id, &app.name).await;
     Ok(())
 }

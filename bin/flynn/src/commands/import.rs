@@ -67,7 +67,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         )),
         Err(failure) => {
             // A partly imported app would block the next attempt.
-            if controller.delete_app(&app.id).await.is_ok() {
+            if controller.purge_app(&app.id).await.is_ok() {
                 output::message(&format!("{} was not imported and is deleted again", app.name));
             }
             Err(failure)

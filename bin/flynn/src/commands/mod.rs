@@ -1,6 +1,7 @@
 //! The table of commands. Each has a file with its help text and implementation.
 
 mod apps;
+mod backup;
 mod build;
 mod cluster;
 mod completion;
@@ -44,6 +45,7 @@ mod route;
 mod run;
 mod scale;
 mod top;
+mod undelete;
 mod update;
 mod version;
 mod volume;
@@ -93,6 +95,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("whoami", whoami),
     command!("create", create),
     command!("delete", delete),
+    command!("undelete", undelete),
     command!("rename", rename),
     command!("apps", apps),
     command!("info", info),
@@ -132,6 +135,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("volume", volume),
     command!("export", export),
     command!("import", import),
+    command!("backup", backup),
     command!("user", user),
     command!("team", team),
     command!("access", access),

@@ -20,12 +20,13 @@ pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource add <provider> [--as <name>] [--dedicated] [--memory <size>] [--cache]
        flynn resource clone <resource> [--as <name>] [--dedicated] [--memory <size>]
        flynn resource move <resource> [--dedicated] [--memory <size>]
+       flynn resource restore [--at <time>] [--backup <id>] [--as <name>] [--replace] [<resource>]
        flynn resource info <resource> [--json]
        flynn resource limit <resource> <name>=<val>...
        flynn resource attach <resource> [--as <name>]
        flynn resource detach <resource>
        flynn resource promote <resource>
-       flynn resource remove [-y] <provider> [<resource>]
+       flynn resource remove [-y] [--purge] <provider> [<resource>]
 
 Show, add and remove databases and other resources of an app
 
@@ -34,12 +35,19 @@ The first one is the main one, with DATABASE_URL. Others have a name before thei
 until `promote` makes them the main one.
 
 A <resource> is an id, a name, or a provider for its main resource. `attach` shares a resource of
-another app: APP, APP/NAME or an id. `detach` keeps the data, and `remove` deletes the data.
+another app: APP, APP/NAME or an id. `detach` keeps the data, and `remove` deletes the data
+after seven days, in which `flynn undelete` brings the resource back.
 
 `clone` gives this app a copy of such a resource. `move` stops the app, copies its resource to a
 server of the newest version, and starts the app there. The old copy stays until you remove it.
 
+`restore` makes a copy beside the resource, from the last good backup or as it was at a time.
+
 Options:
+  --at=<time>      such as '10 minutes ago' or 2030-06-30T14:05:00Z; `info` shows the range
+  --backup=<id>    one that `flynn -a APP backup` lists
+  --replace        switch the app to the copy, and keep the old resource attached
+  --purge          delete the data at once
   --as=<name>      the prefix of its variables, as in ANALYTICS_DATABASE_URL
   --dedicated      in servers of its own; a redis always has its own
   --memory=<size>  for each of those servers, such as 2GB
@@ -59,6 +67,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["add"] => add(&controller, app, provider, name, &options(arguments)?).await,
         ["clone"] => copy::clone(&controller, app, reference.unwrap_or_default(), name, options(arguments)?).await,
         ["move"] => copy::relocate(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
+        ["restore"] => copy::restore(&controller, app, arguments).await,
         ["info"] => usage::show(context, reference, arguments.has("--json")).await,
         ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
         ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
@@ -72,7 +81,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             Ok(())
         }
         ["promote"] => promote(&controller, app, reference.unwrap_or_default()).await,
-        ["remove"] => remove(&controller, app, provider, reference, arguments.has("--yes")).await,
+        ["remove"] => remove(&controller, app, provider, reference, arguments).await,
         _ => list(&controller, app, arguments).await,
     }
 }
@@ -82,7 +91,7 @@ fn options(arguments: &Arguments) -> Result<ResourceOptions, Failure> {
         dedicated: arguments.has("--dedicated"),
         memory_bytes: arguments.value("--memory").map(|size| parse_value(ResourceType::Memory, size)).transpose()?,
         cache: arguments.has("--cache"),
-        copy_of: None,
+        ..ResourceOptions::default()
     })
 }
 
@@ -242,7 +251,7 @@ async fn deploy_attachment(controller: &Client, app: &str, resource: &Resource) 
 }
 
 /// Says so if the app does not get the resource under the usual variables.
-async fn explain(controller: &Client, app: &str, resource: &Resource) -> Result<(), Failure> {
+pub(super) async fn explain(controller: &Client, app: &str, resource: &Resource) -> Result<(), Failure> {
     let attachments = controller.attachments(app).await?.unwrap_or_default();
     let Some(attachment) = attachments.iter().find(|it| it.resource.id == resource.id) else { return Ok(()) };
     if !attachment.is_main {
@@ -306,7 +315,7 @@ async fn remove(
     app: &str,
     provider: &str,
     reference: Option<&str>,
-    assume_yes: bool,
+    arguments: &Arguments,
 ) -> Result<(), Failure> {
     let provider_id = check_provider(controller, provider).await?;
     let mut matching = all(controller, app).await?;
@@ -334,7 +343,7 @@ async fn remove(
     // Scripts have always called this command without an option.
     let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     if has_terminal
-        && !assume_yes
+        && !arguments.has("--yes")
         && !prompt::confirm(&format!("Delete {} of {app} with all of its data?", label(attachment)))?
     {
         return Ok(());
@@ -342,6 +351,10 @@ async fn remove(
 
     let release = detach(controller, app, attachment).await?;
     controller.delete_resource(&provider_id, id).await?;
+    if arguments.has("--purge") {
+        controller.purge(id).await?;
+    }
     output::message(&format!("Deleted resource {id}, created release {release}."));
+    super::undelete::mention(controller, id, id).await;
     Ok(())
 }

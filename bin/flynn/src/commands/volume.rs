@@ -24,6 +24,7 @@ pub(super) const HELP: &str = "usage: flynn volume [-w] [--json]
        flynn volume snapshot <job>
        flynn volume snapshots [--json]
        flynn volume restore <snapshot> [<job>]
+       flynn volume restore --backup=<id> [--replace] <job>
        flynn volume delete [-y] <id>
        flynn volume decommission <id>
 
@@ -36,7 +37,11 @@ A <job> is a name such as web.1; `snapshot` also takes a volume's id. `restore` 
 restart the job on other data, and keep the volume that it had. Only `delete` deletes data: a
 snapshot, or a volume with its snapshots. No job gets a volume that is decommissioned.
 
+With --backup, `restore` makes detached copies of the job's volumes, unless you add --replace.
+
 Options:
+  --backup=<id>  one that `flynn -a APP backup` lists, or `latest` for the last good one
+  --replace      restart the job on the copies
   --size=<size>  such as 10GB; unlimited by default
   -y, --yes      skip the confirmation prompt
   -w, --wide     with the job, the path and the size, as on a terminal

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use flynn_http_client::{ClientError, path_segment, with_query};
 use flynn_types::controller::{Resource, ResourceReq};
-use flynn_types::engine::ResourceOptions;
+use flynn_types::engine::{InstanceName, ResourceOptions, TenantId};
 use futures_util::Stream;
 use http::{HeaderMap, Method};
 
@@ -28,6 +28,20 @@ impl Client {
         let config = (*options != ResourceOptions::default()).then(|| serde_json::json!(options));
         let request = ResourceReq { apps: vec![app.to_owned()], config };
         self.http.clone().with_timeout(COPY_TIMEOUT).send_json(Method::POST, &path, &request).await
+    }
+
+    /// Leaves out the instances that are still being created, that prove a backup, or whose only resource was deleted.
+    pub async fn instances_in_use(&self) -> Result<Vec<InstanceName>, ClientError> {
+        let apps = self.apps().await?;
+        let mut names: Vec<_> =
+            apps.iter().filter(|app| !app.release_id.is_empty()).filter_map(InstanceName::of).collect();
+        if names.iter().any(|name| name.dedicated.is_some()) {
+            let resources = self.all_resources().await?;
+            let used: Vec<_> =
+                resources.iter().filter_map(|it| TenantId::parse(&it.external_id)).map(|id| id.instance).collect();
+            names.retain(|name| name.dedicated.is_none() || used.contains(name));
+        }
+        Ok(names)
     }
 
     /// Replaces the data of a resource. `options` describe its instance, in case the cluster lacks that.

@@ -11,10 +11,12 @@
 mod access;
 mod acme;
 mod attachments;
+mod backups;
 mod builds;
 mod client;
 mod commands;
 mod databases;
+mod deleted;
 mod deployment;
 mod endpoints;
 mod feed;

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod attach;
+mod backups;
 mod client;
 mod run_attached;
 

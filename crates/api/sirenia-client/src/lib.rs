@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod log_archive;
 mod tenant;
 
 pub use tenant::TenantClient;

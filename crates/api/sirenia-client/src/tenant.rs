@@ -55,11 +55,13 @@ impl TenantClient {
 
     /// The stream ends with an error unless the dump is complete.
     pub async fn dump(&self) -> Result<Download, ClientError> {
-        self.http
-            .clone()
-            .with_stall_limit(DUMP_STALL_TIMEOUT)
-            .open(&format!("{}/dump", self.path), &HeaderMap::new())
-            .await
+        self.dump_with_counts(false).await
+    }
+
+    /// PostgreSQL can count the rows of each table first, which reads the whole database once more.
+    pub async fn dump_with_counts(&self, counts_rows: bool) -> Result<Download, ClientError> {
+        let http = self.http.clone().with_timeout(LOAD_TIMEOUT).with_stall_limit(DUMP_STALL_TIMEOUT);
+        http.open(&format!("{}/dump?count={counts_rows}", self.path), &HeaderMap::new()).await
     }
 
     /// Loads a dump into the tenant, which must be empty.

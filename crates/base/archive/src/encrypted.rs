@@ -47,6 +47,41 @@ impl Recipients {
     }
 }
 
+/// The private key of a backup destination.
+#[derive(Clone)]
+pub struct Key(age::x25519::Identity);
+
+impl FromStr for Key {
+    type Err = io::Error;
+
+    /// Takes the text of a key file, with or without comments.
+    fn from_str(text: &str) -> io::Result<Self> {
+        let key = text.lines().find_map(|line| line.trim().parse().ok());
+        key.map(Self).ok_or_else(|| io::Error::other("the key must be a line that starts with AGE-SECRET-KEY-1"))
+    }
+}
+
+#[expect(deprecated, reason = "the age of Debian and Ubuntu must be able to decrypt a backup")]
+impl Key {
+    /// Returns the text of a new key.
+    pub fn generate() -> String {
+        age::secrecy::ExposeSecret::expose_secret(&age::x25519::Identity::generate().to_string()).to_owned()
+    }
+
+    pub fn recipients(&self) -> Recipients {
+        Recipients(vec![Box::new(self.0.to_public())])
+    }
+
+    /// The reader fails if the input was cut or changed.
+    pub fn decrypt(&self, input: impl io::BufRead) -> io::Result<impl Read> {
+        let plain = Decryptor::new_buffered(input).and_then(|decryptor| decryptor.decrypt([&self.0 as _].into_iter()));
+        plain.map_err(|err| match err {
+            age::DecryptError::NoMatchingKeys => io::Error::other("it was encrypted with another key"),
+            other => io::Error::other(other.to_string()),
+        })
+    }
+}
+
 pub(crate) fn is_encrypted(mut file: &File) -> io::Result<bool> {
     file.rewind()?;
     let mut start = Vec::new();

@@ -2,7 +2,7 @@
 //! the Go implementation in both directions.
 //!
 //! [`Writer`] writes an archive and returns its checksums. [`Archive`] reads one and can [`check`](Archive::check)
-//! them. `flynn-backup` defines the members of a cluster backup.
+//! them. [`parts`] streams members whose length is unknown. `flynn-backup` defines the members of a cluster backup.
 //!
 //! **Invariant:** only JSON members are ever held in memory as a whole.
 //! **Invariant:** a truncated archive is rejected, even if some members are readable.
@@ -10,10 +10,11 @@
 #![forbid(unsafe_code)]
 
 mod encrypted;
+pub mod parts;
 mod read;
 mod write;
 
-pub use encrypted::Recipients;
+pub use encrypted::{Key, Recipients};
 pub use read::{Archive, Member};
 pub use write::{MemberChecksum, Writer};
 

@@ -1,6 +1,6 @@
 //! Reading archives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
 use std::ops::Range;
@@ -19,7 +19,8 @@ const END: u64 = 2 * BLOCK;
 #[derive(Clone, Debug)]
 pub struct Archive {
     file: Arc<File>,
-    members: BTreeMap<String, Range<u64>>,
+    length: u64,
+    members: BTreeMap<String, VecDeque<Range<u64>>>,
 }
 
 impl Archive {
@@ -33,7 +34,7 @@ impl Archive {
             return Err(ArchiveError::Encrypted);
         }
         (&file).rewind().map_err(ArchiveError::Read)?;
-        let mut members = BTreeMap::new();
+        let mut members = BTreeMap::<_, VecDeque<_>>::new();
         let mut end = 0;
         let mut tar = tar::Archive::new(&file);
         for entry in tar.entries_with_seek().map_err(ArchiveError::Read)? {
@@ -45,14 +46,16 @@ impl Archive {
             if end > length {
                 return Err(ArchiveError::Incomplete(format!("within {name}")));
             }
-            if entry.header().entry_type().is_file() {
-                members.insert(name, start..end);
+            if let Some((whole, _)) = name.split_once(crate::parts::PART) {
+                members.entry(whole.to_owned()).or_default().push_back(start..end);
+            } else if entry.header().entry_type().is_file() {
+                members.insert(name, std::iter::once(start..end).collect());
             }
         }
         if end > 0 && length < end.next_multiple_of(BLOCK) + END {
             return Err(ArchiveError::Incomplete("between its members".into()));
         }
-        Ok(Self { file: Arc::new(file), members })
+        Ok(Self { file: Arc::new(file), length, members })
     }
 
     /// Copies a streamed archive into a temporary file and opens that.
@@ -67,8 +70,13 @@ impl Archive {
 
     /// The contents of a member.
     pub fn member(&self, name: &str) -> Option<Member> {
-        let range = self.members.get(name)?.clone();
-        Some(Member { file: Arc::clone(&self.file), rest: range })
+        let rest = self.members.get(name)?.clone();
+        Some(Member { file: Arc::clone(&self.file), rest })
+    }
+
+    /// Returns the tar file itself.
+    pub fn whole(&self) -> Member {
+        Member { file: Arc::clone(&self.file), rest: std::iter::once(0..self.length).collect() }
     }
 
     /// Parses a JSON member. Returns `None` if it does not exist.
@@ -103,25 +111,31 @@ impl Archive {
 #[derive(Clone, Debug)]
 pub struct Member {
     file: Arc<File>,
-    rest: Range<u64>,
+    /// One range for each part.
+    rest: VecDeque<Range<u64>>,
 }
 
 impl Member {
     /// Bytes that are still to be read.
     pub fn length(&self) -> u64 {
-        self.rest.end - self.rest.start
+        self.rest.iter().map(|part| part.end - part.start).sum()
     }
 }
 
 impl Read for Member {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let limit = buffer.len().min(usize::try_from(self.length()).unwrap_or(usize::MAX));
+        while self.rest.front().is_some_and(Range::is_empty) {
+            self.rest.pop_front();
+        }
+        let Some(part) = self.rest.front_mut() else { return Ok(0) };
+
+        let limit = buffer.len().min(usize::try_from(part.end - part.start).unwrap_or(usize::MAX));
         let buffer = &mut buffer[..limit];
         #[cfg(unix)]
-        let length = std::os::unix::fs::FileExt::read_at(&*self.file, buffer, self.rest.start)?;
+        let length = std::os::unix::fs::FileExt::read_at(&*self.file, buffer, part.start)?;
         #[cfg(windows)]
-        let length = std::os::windows::fs::FileExt::seek_read(&*self.file, buffer, self.rest.start)?;
-        self.rest.start += length as u64;
+        let length = std::os::windows::fs::FileExt::seek_read(&*self.file, buffer, part.start)?;
+        part.start += length as u64;
         Ok(length)
     }
 }

@@ -1,13 +1,15 @@
 //! The contents of backups and exports. `flynn-archive` reads and writes their tar files.
 //!
-//! [`cluster`] defines the members of a cluster backup, and [`postgres`] has the commands that dump and load one database.
+//! [`complete`] defines the members of a cluster backup, and [`cluster`] those that earlier clients write.
+//! [`postgres`] has the commands that dump and load one database.
 //! [`restore`] is the protocol between the client and a restore job. [`runner`] chooses the image for a restored slug.
 //!
-//! **Invariant:** members keep the names and formats of earlier releases, so that every backup still restores.
+//! **Invariant:** the backups of earlier releases still restore, and an earlier release refuses a complete backup.
 
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod complete;
 pub mod postgres;
 pub mod restore;
 pub mod runner;

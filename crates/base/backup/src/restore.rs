@@ -12,9 +12,9 @@ pub const CONFIRMED: &str = "yes";
 pub const FINISHED: &str = "finished";
 
 /// The parameters of a restore.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreRequest {
-    /// Length of the compressed dump that follows, in bytes.
+    /// Length of the compressed dump or the archive that follows, in bytes.
     pub dump: u64,
     /// Name of the controller's database in the dump.
     pub database: String,
@@ -22,6 +22,28 @@ pub struct RestoreRequest {
     pub domain: String,
     /// Key of the controller of this cluster.
     pub key: Secret,
+    #[serde(default)]
+    pub source: Source,
+    /// Restores only the app that has this name in the backup.
+    #[serde(default)]
+    pub app: Option<String>,
+    /// Restores that app as a copy with this name.
+    #[serde(default)]
+    pub new_name: Option<String>,
+}
+
+/// The job's option for a request with one of the last three fields. An earlier job would ignore those, but refuses this.
+pub const EXTENDED_OPTION: &str = "--extended-request";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The dump of a backup in the earlier layout follows the request.
+    #[default]
+    Dump,
+    /// A whole archive follows.
+    Archive,
+    /// The job gets the backup with this id from the controller.
+    Stored(String),
 }
 
 /// The apps of a restore, in the order in which they are restored.

@@ -27,7 +27,7 @@ pub const AUTHORITY_PATH: &str = "/etc/database-ca.crt";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Directory {
-    /// By name, each with the ids of the apps that may reach it.
+    /// By name, each with the ids of the apps that may reach it. Leaves out dedicated instances without a resource.
     pub instances: BTreeMap<String, BTreeSet<String>>,
     /// The name of an app of each tenant, by the name of its user.
     pub apps: BTreeMap<String, String>,
@@ -269,6 +269,13 @@ pub struct ResourceOptions {
     pub cache: bool,
     /// The id of a resource whose data the new one starts with.
     pub copy_of: Option<String>,
+    /// Takes that data from the stored backup with this id, or from the `latest` good one.
+    pub backup: Option<String>,
+    /// Takes that data as it was at this time.
+    pub at: Option<crate::time::GoTime>,
+    /// Makes a single server in which the controller tries a backup. No request can ask for that.
+    #[serde(skip)]
+    pub is_scratch: bool,
 }
 
 impl ResourceOptions {
@@ -279,7 +286,7 @@ impl ResourceOptions {
             dedicated: name.dedicated.is_some(),
             memory_bytes: process.and_then(|process| process.resources.limit(crate::resource::ResourceType::Memory)),
             cache: release.env.contains_key("CACHE"),
-            copy_of: None,
+            ..Self::default()
         }
     }
 }

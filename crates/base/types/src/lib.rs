@@ -17,9 +17,11 @@
 
 pub mod access;
 pub mod acme;
+pub mod backup;
 pub mod build;
 pub mod controller;
 pub mod database;
+pub mod deleted;
 pub mod discoverd;
 pub mod engine;
 pub mod error;

@@ -32,6 +32,19 @@ impl From<Failure> for Error {
     }
 }
 
+/// The streams of backups fail with a sentence for the user.
+impl From<std::io::Error> for Error {
+    fn from(err: std::io::Error) -> Self {
+        ApiError::conflict(err.to_string()).into()
+    }
+}
+
+impl From<Error> for std::io::Error {
+    fn from(err: Error) -> Self {
+        Self::other(err.message())
+    }
+}
+
 /// Returns a 400 error for a field.
 pub(crate) fn invalid(field: &str, text: impl AsRef<str>) -> Error {
     ApiError::validation(field, text.as_ref()).into()
@@ -43,6 +56,11 @@ pub(crate) fn forbidden(text: &str) -> Error {
 }
 
 impl Error {
+    /// Returns the reason, without the API's code.
+    pub(crate) fn message(self) -> String {
+        self.into_api_error().map_or_else(|| "not found".to_owned(), |error| error.message)
+    }
+
     /// Gives a 404 the name of the object, for one that the request's path does not name.
     pub(crate) fn naming(self, kind: &str, name: &str) -> Self {
         match self {

@@ -82,8 +82,32 @@ where
 }
 
 /// Returns the members that are no longer registered.
-async fn down(api: &ApiState) -> Option<Vec<String>> {
+pub(crate) async fn down(api: &ApiState) -> Option<Vec<String>> {
     let mut absent = api.discoverd.as_ref()?.document::<Absences>(roster::SERVICE).read().await.ok()??.value.absent;
     absent.retain(|_, absence| matches!(absence, Absence::Down | Absence::Lost));
     Some(absent.into_keys().collect())
+}
+
+/// The bytes of a host's disk, or of its pool of volumes.
+#[derive(Clone, Copy)]
+pub(crate) struct DiskSpace {
+    pub(crate) used: u64,
+    pub(crate) free: u64,
+}
+
+impl DiskSpace {
+    /// Returns the bytes that may still be written before the disk is nine tenths full.
+    pub(crate) fn spare(self) -> u64 {
+        self.free.saturating_sub((self.used + self.free) / 10)
+    }
+}
+
+/// Returns the space for volumes on each host that answers, by the host's id.
+pub(crate) async fn disk_space(api: &ApiState) -> Result<BTreeMap<String, DiskSpace>> {
+    let mut hosts = BTreeMap::new();
+    for stats in ask_all(api, Duration::from_secs(10), |host| async move { host.stats().await }).await?.answers {
+        let used = stats.zpool_used_bytes.unwrap_or(stats.disk_used_bytes);
+        hosts.insert(stats.host_id, DiskSpace { used, free: stats.zpool_free_bytes.unwrap_or(stats.disk_free_bytes) });
+    }
+    Ok(hosts)
 }

@@ -16,6 +16,7 @@ mod api;
 mod app_data;
 mod audit;
 mod auth;
+mod backups;
 mod builds;
 mod config;
 mod cron;

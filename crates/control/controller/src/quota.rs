@@ -78,6 +78,13 @@ pub(crate) async fn check(sql: &mut PgConnection, app: &App, growth: Demand) -> 
     compare(&team, quota, Demand::of_usage(store::team::usage(sql, &team).await?), growth)
 }
 
+/// Fails if what the transaction has added since this usage exceeds the team's quota.
+pub(crate) async fn check_growth_since(sql: &mut PgConnection, team: &str, before: Amounts) -> Result<()> {
+    store::team::lock(sql, team).await?;
+    let (before, after) = (Demand::of_usage(before), Demand::of_usage(store::team::usage(sql, team).await?));
+    compare(team, store::team::quota(sql, team).await?, before, after.beyond(before))
+}
+
 pub(crate) fn compare(team: &str, quota: Amounts, usage: Demand, growth: Demand) -> Result<()> {
     if growth.omni_jobs > 0 && quota.jobs.or(quota.memory_bytes).is_some() {
         return Err(forbidden(&format!(

@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::database::{self, Change, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
 use crate::state::ApiState;
-use crate::{api, builds, cron, instances, login, notify, service_meta, store};
+use crate::{api, backups, builds, cron, instances, login, notify, service_meta, store};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -77,6 +77,8 @@ pub async fn serve(
     let router = login::in_front_of(api::router(state.clone()), state.clone());
     let address = listener.local_addr()?;
     let _keeping_instances = AbortOnDropHandle::new(tokio::spawn(instances::start(state.clone(), address)));
+    let _backing_up = AbortOnDropHandle::new(tokio::spawn(backups::run(state.clone())));
+    let _purging = AbortOnDropHandle::new(tokio::spawn(api::purge_deleted(state.clone())));
     let registration = discovery.map(|discovery| register(&discovery, address));
     info!(%address, "listening");
     let heartbeats = &["/acme/lease"];

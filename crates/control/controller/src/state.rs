@@ -34,6 +34,10 @@ pub(crate) struct Inner {
     pub(crate) schedules_changed: tokio::sync::Notify,
     /// Wakes the task that hands queued builds to receivers.
     pub(crate) builds_changed: tokio::sync::Notify,
+    /// Wakes the tasks that make backups and archive logs.
+    pub(crate) backups_changed: tokio::sync::watch::Sender<()>,
+    /// Wakes the task that stops and purges deleted apps and resources.
+    pub(crate) deletions_changed: tokio::sync::Notify,
     pub(crate) instances: crate::instances::Shared,
     pub(crate) recent_requests: crate::metrics::RecentRequests,
     pub(crate) shutdown: CancellationToken,
@@ -70,6 +74,8 @@ impl ApiState {
             services_changed: Default::default(),
             schedules_changed: Default::default(),
             builds_changed: Default::default(),
+            backups_changed: Default::default(),
+            deletions_changed: Default::default(),
             instances: Default::default(),
             recent_requests: Default::default(),
             shutdown,

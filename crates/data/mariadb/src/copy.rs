@@ -10,6 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Method};
 use flynn_http::{Authorization, Failure};
 use flynn_identity::{Allow, Endpoints};
+use flynn_sirenia::log_archive::ArchivedLog as _;
 use flynn_sirenia::process::User;
 use flynn_types::error::{ApiError, ErrorCode};
 use futures_util::StreamExt as _;
@@ -20,7 +21,7 @@ use tracing::info;
 use crate::database::{MariaDb, Mode, replica_user};
 use crate::error::{MariaDbError, Result};
 use crate::server::check_output;
-use crate::settings::{CONFIGURATION_FILE, DATA_DIR, NEW_DATA_DIR, RUN_DIR, SOCKET_FILE};
+use crate::settings::{DATA_DIR, NEW_DATA_DIR};
 use crate::sql::{Sql, sequence_number};
 use crate::standby::Upstream;
 
@@ -57,13 +58,7 @@ async fn send(
         database.start().await.map_err(ApiError::from)?;
     }
 
-    // The program names every file, and says why it failed only at the end.
-    let mut command = User::SERVER.command("bash");
-    command.args(["-c", r#"exec mariadb-backup "$@" 2> >(tail -n 10 >&2)"#, "-"]);
-    command.arg(settings.path_option("defaults-file", CONFIGURATION_FILE));
-    command.args(["--backup", "--stream=mbstream", "--user=nobody"]);
-    command.args([settings.path_option("socket", SOCKET_FILE), settings.path_option("target-dir", RUN_DIR)]);
-    flynn_sirenia::tenants::stream_output(command)
+    flynn_sirenia::tenants::stream_output(database.base_command())
 }
 
 impl MariaDb {

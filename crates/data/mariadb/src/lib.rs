@@ -16,6 +16,7 @@ mod copy;
 mod database;
 mod error;
 mod limits;
+mod log_archive;
 mod peer;
 mod primary;
 mod relay_log;
@@ -26,6 +27,7 @@ mod standby;
 mod tenants;
 
 pub use error::MariaDbError;
+pub use log_archive::REPLAY_SCRIPT;
 pub use peer::{RunError, rules, run};
 pub use settings::Settings;
 

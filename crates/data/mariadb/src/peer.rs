@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
-use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, log_archive, tenants};
 use flynn_types::sirenia::{IdKey, Tunables};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +59,7 @@ pub async fn run(
     };
     let appliance = Appliance::join(membership, server).await?;
     let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
+    let routes = routes.merge(log_archive::endpoints().into_routes(database.clone(), appliance.identities()));
     let routes = routes.merge(copy::endpoints().into_routes(database.clone(), appliance.identities()));
 
     let monitor = async {
@@ -74,6 +75,7 @@ pub async fn run(
 pub fn rules() -> Vec<Rule> {
     let mut rules = api::rules::<Position>();
     rules.extend(tenants::endpoints().into_rules());
+    rules.extend(log_archive::endpoints().into_rules());
     rules.extend(copy::endpoints().into_rules());
     rules
 }

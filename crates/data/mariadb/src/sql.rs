@@ -51,7 +51,7 @@ impl Sql {
         self.rows(statements).await.map(drop)
     }
 
-    async fn row(&mut self, query: &str) -> Result<Row> {
+    pub(crate) async fn row(&mut self, query: &str) -> Result<Row> {
         Ok(self.rows(query).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
     }
 

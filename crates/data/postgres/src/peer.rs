@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_identity::Rule;
-use flynn_sirenia::{Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_sirenia::{
+    Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, log_archive, tenants,
+};
 use flynn_types::engine::InstanceName;
 use flynn_types::sirenia::{IdKey, Role};
 use tokio::net::TcpListener;
@@ -71,6 +73,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     let routes = quota::api::endpoints().into_routes(enforcer.clone(), appliance.identities());
     let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone() });
     let routes = routes.merge(tenants::endpoints().into_routes(manager, appliance.identities()));
+    let routes = routes.merge(log_archive::endpoints().into_routes(database.clone(), appliance.identities()));
     let routes = routes.merge(upgrade::endpoints().into_routes(database.clone(), appliance.identities()));
 
     let monitor = async {
@@ -90,6 +93,7 @@ pub fn rules() -> Vec<Rule> {
     let mut rules = api::rules::<WalPosition>();
     rules.extend(quota::api::endpoints().into_rules());
     rules.extend(tenants::endpoints().into_rules());
+    rules.extend(log_archive::endpoints().into_rules());
     rules.extend(upgrade::endpoints().into_rules());
     rules
 }

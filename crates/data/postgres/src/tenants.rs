@@ -3,31 +3,44 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use flynn_sirenia::tenants::{Tenant, Tenants};
+use axum::body::Body;
+use flynn_http::Failure;
+use flynn_sirenia::tenants::{Tenant, Tenants, stream_output};
+use flynn_types::backup::DumpHeader;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::secret::Secret;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::process::Command;
 
 use crate::database::Postgres;
+use crate::dump_header;
 use crate::error::PostgresError;
 use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
-use crate::sql::Sql;
+use crate::sql::{Sql, SqlError};
 
 /// Leaves out what belongs to the server. The list of contents needs a file, which is unlinked at once so that it goes with the
 /// process. No `psql` is involved, whose commands a dump could abuse.
 const LOAD: &str = r#"set -eo pipefail
 file=$(mktemp); exec 3<>"$file"; rm "$file"; cat >&3
 pg_restore --list /dev/fd/3 | grep -vE '^[0-9]+; [0-9]+ [0-9]+ (COMMENT - EXTENSION|(COMMENT - SCHEMA|SCHEMA -) public) ' |
-  pg_restore --use-list=/dev/stdin --exit-on-error --no-owner --no-acl --dbname="$PGDATABASE" /dev/fd/3"#;
+  pg_restore --use-list=/dev/stdin --jobs=2 --exit-on-error --no-owner --no-acl --dbname="$PGDATABASE" /dev/fd/3"#;
+
+/// An app may have set these for its database. The last one is new in version 17.
+const WITHOUT_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('statement_timeout', 'idle_in_transaction_session_timeout', 'transaction_timeout')";
 
 pub(crate) struct PostgresTenants {
     pub(crate) database: Arc<Postgres>,
     pub(crate) enforcer: Arc<Enforcer>,
 }
 
-fn unavailable(err: impl Into<PostgresError>) -> ApiError {
+pub(crate) fn unavailable(err: impl Into<PostgresError>) -> ApiError {
     ApiError::unavailable(with_causes(&err.into()))
+}
+
+pub(crate) fn query_error(err: sqlx::Error) -> ApiError {
+    unavailable(SqlError::from(err))
 }
 
 impl PostgresTenants {
@@ -109,6 +122,36 @@ impl Tenants for PostgresTenants {
         let mut command = self.tool("pg_dump", "postgres", &tenant.database).await?;
         command.args(["--format=custom", "--compress=1", "--role=postgres", "--lock-wait-timeout=5min"]);
         Ok(command)
+    }
+
+    async fn dump(&self, tenant: &Tenant, counts_rows: bool) -> Result<Body, Failure> {
+        let mut command = self.dump_command(tenant).await?;
+        let mut sql = self.database.sql_in_app_database(&tenant.database).await.map_err(unavailable)?;
+        sql.execute(WITHOUT_TIMEOUTS).await.map_err(unavailable)?;
+        sql.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await.map_err(unavailable)?;
+        let snapshot = sql.query_text("SELECT pg_export_snapshot()").await.map_err(unavailable)?;
+        command.arg("--snapshot").args(snapshot);
+
+        // The dump has locked all tables before its first byte, so none is truncated while it waits for the counts.
+        let mut dump = stream_output(command)?.into_data_stream();
+        let first =
+            dump.try_next().await.map_err(|err| ApiError::conflict(format!("cannot dump the database: {err}")))?;
+        let mut header =
+            dump_header::read(sql.connection(), &tenant.user, &tenant.database).await.map_err(query_error)?;
+        if counts_rows {
+            header.rows = dump_header::count_rows(sql.connection()).await.map_err(query_error)?;
+        }
+        sql.close().await;
+
+        let line = format!("{}\n", serde_json::json!(header));
+        Ok(Body::from_stream(stream::iter([Ok(line.into()), Ok(first.unwrap_or_default())]).chain(dump)))
+    }
+
+    async fn apply_header(&self, tenant: &Tenant, header: DumpHeader) -> Result<(), ApiError> {
+        let mut sql = self.connect().await?;
+        dump_header::apply(sql.connection(), &tenant.user, &tenant.database, &header).await.map_err(query_error)?;
+        sql.close().await;
+        Ok(())
     }
 
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {

@@ -34,6 +34,7 @@ mod declare;
 pub mod driver;
 mod event;
 mod health;
+pub mod log_archive;
 mod machine;
 mod position;
 pub mod process;

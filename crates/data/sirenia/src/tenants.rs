@@ -9,21 +9,23 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::{FromRequestParts, Path, State};
+use axum::extract::{FromRequestParts, Path, RawQuery, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use flynn_http::{Authorization, Failure};
 use flynn_identity::{Allow, Endpoints, Right};
+use flynn_types::backup::DumpHeader;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::ApiError;
 use flynn_types::secret::Secret;
-use futures_util::{FutureExt as _, StreamExt as _};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
-use tokio_util::io::ReaderStream;
+use tokio_util::io::{ReaderStream, StreamReader};
 use tokio_util::task::AbortOnDropHandle;
 
 const MAX_MESSAGE_BYTES: u64 = 4 << 10;
+const MAX_HEADER_BYTES: u64 = 64 << 20;
 
 /// Both names, like the password, have only letters, digits, `_` and `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,16 @@ pub trait Tenants: Send + Sync + 'static {
 
     /// Returns a command that reads such a dump into an empty tenant, with no more than the tenant's own rights.
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError>;
+
+    /// An engine may put a [`DumpHeader`] before the output of its command.
+    async fn dump(&self, tenant: &Tenant, _counts_rows: bool) -> Result<Body, Failure> {
+        stream_output(self.dump_command(tenant).await?)
+    }
+
+    /// Gets that header after the rest of the dump was loaded.
+    async fn apply_header(&self, _tenant: &Tenant, _header: DumpHeader) -> Result<(), ApiError> {
+        Ok(())
+    }
 }
 
 type Engine = State<Arc<dyn Tenants>>;
@@ -109,8 +121,8 @@ async fn set_limits(
     usage(engine, tenant).await
 }
 
-async fn dump(State(engine): Engine, tenant: Tenant) -> Result<Body, Failure> {
-    stream_output(engine.dump_command(&tenant).await?)
+async fn dump(State(engine): Engine, tenant: Tenant, RawQuery(query): RawQuery) -> Result<Body, Failure> {
+    engine.dump(&tenant, query.as_deref() == Some("count=true")).await
 }
 
 /// Returns a program's output. A program that fails breaks the connection, so that nobody takes a part for the whole.
@@ -130,14 +142,25 @@ async fn load(State(engine): Engine, tenant: Tenant, headers: HeaderMap, body: B
     let mut input = child.stdin.take().expect("it is piped");
 
     let feeding = async move {
-        let mut chunks = body.into_data_stream();
-        while let Some(chunk) = chunks.next().await {
-            let _ = input.write_all(&chunk.map_err(io::Error::other)?).await; // the program says why it has stopped reading
+        let mut dump = StreamReader::new(body.into_data_stream().map_err(io::Error::other).fuse());
+        let mut header = DumpHeader::default();
+        if dump.fill_buf().await?.starts_with(b"{") {
+            let mut line = Vec::new();
+            (&mut dump).take(MAX_HEADER_BYTES).read_until(b'\n', &mut line).await?;
+            header = serde_json::from_slice(&line)?;
         }
-        Ok(())
+
+        let mut chunks = ReaderStream::with_capacity(dump, 64 << 10);
+        while let Some(chunk) = chunks.next().await {
+            let _ = input.write_all(&chunk?).await; // the program says why it has stopped reading
+        }
+        Ok(header)
     };
-    let (fed, loaded): (io::Result<()>, _) = tokio::join!(feeding, wait_for_success(child));
-    Ok(fed.and(loaded).map_err(|err| ApiError::internal(format!("cannot load the dump: {err}")))?)
+
+    let (fed, loaded): (io::Result<DumpHeader>, _) = tokio::join!(feeding, wait_for_success(child));
+    let header = fed.and_then(|header| loaded.map(|()| header));
+    let header = header.map_err(|err| ApiError::internal(format!("cannot load the dump: {err}")))?;
+    Ok(engine.apply_header(&tenant, header).await?)
 }
 
 fn spawn(command: &mut Command) -> Result<Child, ApiError> {

@@ -8,6 +8,8 @@ use std::fs::File;
 use std::path::Path;
 
 use flynn_archive::{Archive, Member};
+use flynn_backup::complete;
+use flynn_types::backup::Contents;
 use flynn_types::controller::ExpandedFormation;
 use flynn_types::engine::IMAGE_OVERRIDE;
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,8 @@ use crate::step::Step;
 
 /// The step that loads the databases.
 pub(crate) const RESTORE_STEP: &str = "restore-postgres";
+/// The step that restores the databases in instances, the volumes and the network rules, and then starts the apps.
+const DATA_STEP: &str = "restore-data";
 /// The step that starts PostgreSQL. The databases are loaded right after it.
 const POSTGRES_STEP: &str = "postgres";
 /// The step that makes the cluster's certificate.
@@ -78,7 +82,9 @@ impl OldApp {
 /// An open backup file.
 #[derive(Debug)]
 pub(crate) struct Backup {
-    archive: Archive,
+    pub(crate) archive: Archive,
+    /// `None` for the layout of earlier releases.
+    pub(crate) contents: Option<Contents>,
     /// The apps in `flynn.json`; all others are only in the database dump.
     pub(crate) apps: OldApps,
 }
@@ -98,18 +104,19 @@ impl Backup {
             .ok_or_else(|| missing("flynn.json"))?
             .into_iter()
             .filter_map(|(name, it)| Some((name, OldApp { id: it.app?.id, env: it.release?.env })));
-        let backup = Self { archive, apps: apps.collect() };
+        let contents = complete::contents_of(&archive).with_context(operation)?;
+        let backup = Self { archive, contents, apps: apps.collect() };
         for name in [POSTGRES_STEP, "controller"] {
             if !backup.apps.contains_key(name) {
                 return Err(missing(&format!("app {name}")));
             }
         }
-        backup.archive.member(DUMP).ok_or_else(|| missing(DUMP)).map(drop)?;
+        backup.dump().ok_or_else(|| missing(DUMP)).map(drop)?;
         Ok(backup)
     }
 
     pub(crate) fn dump(&self) -> Option<Member> {
-        self.archive.member(DUMP)
+        complete::platform_dump(&self.archive)
     }
 
     /// Returns an environment variable of the old controller.
@@ -142,8 +149,14 @@ impl Backup {
         let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
         let step = Step { id: RESTORE_STEP.into(), action: "restore".into(), fields };
         steps.insert(at + 1, step);
-        // The apps may depend on each other, and a backup has no links.
+        // The apps may depend on each other, and only a complete backup has their links.
         steps.retain(|step| step.action != "isolate-apps");
+        if self.contents.is_some() {
+            // Scheduled backups start with the cluster monitor, and must find all data.
+            let at = steps.iter().position(|step| step.action == "cluster-monitor").unwrap_or(steps.len());
+            steps.insert(at, Step { id: DATA_STEP.into(), action: DATA_STEP.into(), fields: Map::new() });
+            state.plan_once(DATA_STEP, Vec::<String>::new)?;
+        }
         Ok(())
     }
 }
@@ -163,8 +176,9 @@ fn images(steps: &[Step]) -> Map<String, Value> {
 
 /// A restore that was interrupted must not end as a new cluster.
 pub(crate) fn refuse_unfinished_restore(state: &State) -> Result<()> {
+    let lacks_data = state.planned::<Value>(DATA_STEP)?.is_some() && !state.is_done(DATA_STEP);
     match state.planned::<Progress>(RESTORE_STEP)? {
-        Some(_) if !state.is_done(RESTORE_STEP) => {
+        Some(_) if lacks_data || !state.is_done(RESTORE_STEP) => {
             Err(failure("a restore was interrupted here: resume it with --from-backup"))
         }
         _ => Ok(()),

@@ -34,6 +34,9 @@ pub struct Report {
     /// Only those that end soon.
     certificates: Vec<CertificateRow>,
     last_backup: Option<DateTime<Utc>>,
+    /// The last one that the cluster has stored and proven.
+    last_good_backup: Option<DateTime<Utc>>,
+    backups_stay_on_hosts: bool,
     /// After this time, no new server can be installed from the bundle that the hosts last saw.
     release_signed_until: Option<DateTime<Utc>>,
     /// Drains, patches and updates.

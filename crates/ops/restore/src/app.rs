@@ -84,8 +84,9 @@ impl<'a> Restore<'a> {
         };
         let releases = self.releases(saved, &app).await?;
         let mut loaded = Vec::new();
-        for resource in saved.databases() {
-            loaded.push(self.databases.load(resource).await?);
+        let shared = self.shared_with_others(saved, &app).await?;
+        for resource in saved.databases().filter(|resource| !shared.contains(&resource.id)) {
+            loaded.push(self.databases.load(resource, saved.original(resource)).await?);
         }
 
         // From here on, a failure leaves the app partly replaced.
@@ -111,7 +112,9 @@ impl<'a> Restore<'a> {
             }
             for (id, resource) in saved.tenants() {
                 self.record(saved, id.instance.engine.provider, resource, &app).await?;
-                self.tenants.restore(&id, resource).await?;
+                if !shared.contains(&resource.id) {
+                    self.tenants.restore(&id, resource, saved.original(resource)).await?;
+                }
             }
             self.copy_app_files(&AppId::new(&saved.app.id), &AppId::new(&app.id)).await?;
             app_data::volume_mounts(client, saved, &app.id)
@@ -144,6 +147,23 @@ impl<'a> Restore<'a> {
         });
         let others: Vec<_> = others.map(|(provider, _)| format!(", without its data of {provider}")).collect();
         Ok(format!("{}{}", if is_new { "restored" } else { "replaced" }, others.concat()))
+    }
+
+    /// Returns the resources whose data stays as it is, because the restore of one app leaves the other apps alone.
+    async fn shared_with_others(&self, saved: &SavedApp, app: &App) -> Result<Vec<String>> {
+        let mut shared = Vec::new();
+        if self.saved.is_one_app {
+            for live in self.cluster.client.all_resources().await.with_context(|| "list the resources".into())? {
+                if saved.resources.iter().any(|(_, it)| it.id == live.id) && live.apps.iter().any(|id| *id != app.id) {
+                    report(&format!(
+                        "{}: other apps use the resource {}, so its data stays as it is",
+                        app.name, live.id
+                    ));
+                    shared.push(live.id);
+                }
+            }
+        }
+        Ok(shared)
     }
 
     /// Creates the app with its old id if possible. A deleted app still occupies its id.
@@ -305,13 +325,14 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// Restores the app's current release and formations.
+    /// Restores the app's current release, its volumes and its formations.
     async fn start(&self, saved: &SavedApp, app: &App, releases: &BTreeMap<ReleaseId, ReleaseId>) -> Result<()> {
         let client = &self.cluster.client;
         let starting = || format!("start app {}", app.name);
         if let Some(release) = releases.get(saved.app.release_id.as_str()) {
             client.set_app_release(&app.id, release.as_str()).await.with_context(starting)?;
         }
+        app_data::volumes(client, self.saved, saved, &app.id).await?;
         for formation in &saved.formations {
             let Some(release) = releases.get(formation.release_id.as_str()) else { continue };
             let app_id = app.id.clone();

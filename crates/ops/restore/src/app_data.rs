@@ -3,18 +3,33 @@
 use std::collections::BTreeMap;
 
 use flynn_controller_client::{Client, ClientError};
+use flynn_types::backup::SavedVolume;
 use flynn_types::controller::{HistoryEntry, Schedule};
 use flynn_types::id::ReleaseId;
 
-use crate::saved::SavedApp;
+use crate::error::{Error, ResultExt as _};
+use crate::saved::{Backup, SavedApp};
 
-/// A mount that exists keeps its size, because its volumes stay as they are.
+/// A mount that exists keeps its size.
 pub(crate) async fn volume_mounts(client: &Client, saved: &SavedApp, app: &str) -> Result<(), ClientError> {
     let existing = client.volume_mounts(app).await?;
     for mount in &saved.volume_mounts {
         if !existing.iter().any(|it| it.job_type == mount.job_type && it.path == mount.path) {
             client.put_volume_mount(app, mount).await?;
         }
+    }
+    Ok(())
+}
+
+/// The volumes that the jobs had are detached, and keep their data.
+pub(crate) async fn volumes(client: &Client, backup: &Backup, saved: &SavedApp, app: &str) -> Result<(), Error> {
+    let Some(archive) = &backup.archive else { return Ok(()) };
+    for volume in archive.contents.volumes.iter().filter(|volume| volume.app_id == saved.app.id) {
+        let here = SavedVolume { app_id: app.to_owned(), ..volume.clone() };
+        client
+            .restore_volume(&here, archive.member(&volume.member())?)
+            .await
+            .with_context(|| format!("restore the volume at {}", volume.path))?;
     }
     Ok(())
 }

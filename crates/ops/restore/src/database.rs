@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use flynn_backup::postgres::{RESTORE, environment};
+use flynn_postgres::dump_header;
 use flynn_types::controller::Resource;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
@@ -66,7 +67,7 @@ impl<'a> Databases<'a> {
     }
 
     /// Loads the database of a resource, with the role and password that the app has in its environment.
-    pub(crate) async fn load(&self, resource: &Resource) -> Result<LoadedDatabase> {
+    pub(crate) async fn load(&self, resource: &Resource, original: &Resource) -> Result<LoadedDatabase> {
         let value = |name: &str| {
             let value = resource.env.get(name).filter(|value| !value.is_empty());
             value.ok_or_else(|| failure(format!("the database {} of the backup has no {name}", resource.external_id)))
@@ -74,6 +75,8 @@ impl<'a> Databases<'a> {
         let user = value("PGUSER")?;
         let password = value("PGPASSWORD")?;
         let database = value("PGDATABASE")?;
+        let [saved_user, saved_database] =
+            ["PGUSER", "PGDATABASE"].map(|name| original.env.get(name).map_or("", String::as_str));
         if ![user, database].iter().all(|name| is_safe_identifier(name)) || self.protected.contains(database.as_str()) {
             return Err(failure(format!("{user}:{database} is not an app database")));
         }
@@ -91,8 +94,11 @@ impl<'a> Databases<'a> {
         // The comment has the role's limits.
         let comment =
             sqlx::query_scalar("SELECT quote_nullable(shobj_description(to_regrole(quote_ident($1)), 'pg_authid'))");
-        let comment: String =
-            comment.bind(user).fetch_one(&mut self.saved.connect("postgres").await?).await.with_context(creating)?;
+        let comment: String = comment
+            .bind(saved_user)
+            .fetch_one(&mut self.saved.connect("postgres").await?)
+            .await
+            .with_context(creating)?;
         let password_literal = password.replace('\'', "''");
         for statement in [
             format!("{role} ROLE \"{user}\" LOGIN PASSWORD '{password_literal}'"),
@@ -108,7 +114,7 @@ impl<'a> Databases<'a> {
         let loading = || format!("load database {database}");
         let _ = std::fs::remove_dir_all(&dir); // left by the previous load
         let mut copy = self.saved.bash(&format!("mkdir \"$FOLDER\" && {{ {COPY}\n}}"));
-        let saved = self.saved.environment(database).map(|(name, value)| (name.replace("PG", "SAVED_"), value));
+        let saved = self.saved.environment(saved_database).map(|(name, value)| (name.replace("PG", "SAVED_"), value));
         copy.envs(saved).envs(environment(&dir.display().to_string(), PARALLEL_JOBS)).env("RESTORE", RESTORE);
         copy.envs(["PGHOST", "PGPORT"].into_iter().filter_map(|name| Some((name, self.env.get(name)?))));
         copy.env("PGUSER", user).env("PGPASSWORD", password).env("PGDATABASE", &new);
@@ -122,6 +128,11 @@ impl<'a> Databases<'a> {
                 String::from_utf8_lossy(stderr).trim()
             )));
         }
+
+        let settings = dump_header::read(&mut self.saved.connect("postgres").await?, saved_user, saved_database)
+            .await
+            .with_context(loading)?;
+        dump_header::apply(&mut self.connect().await?, user, &new, &settings).await.with_context(loading)?;
         Ok(loaded)
     }
 

@@ -24,15 +24,19 @@
 
 mod app;
 mod app_data;
+mod archive;
+mod copy;
 mod database;
 mod error;
 mod files;
+mod network;
 mod plan;
 mod routes;
 mod saved;
 mod scratch;
 mod service;
 mod tenants;
+pub mod tools;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -40,6 +44,7 @@ use std::path::PathBuf;
 
 use flynn_backup::restore::{CONFIRMED, FINISHED, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
+use flynn_types::controller::App;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 pub use error::Error;
@@ -71,14 +76,22 @@ pub struct Config {
 /// # Errors
 /// Fails if nothing can be restored.
 pub async fn run(config: &Config) -> Result<bool> {
-    let mut input = BufReader::new(tokio::io::stdin());
+    let mut input = BufReader::with_capacity(64 << 10, tokio::io::stdin());
     let order = read_line(&mut input).await?.ok_or_else(|| failure("there is no order on standard input"))?;
     let order: RestoreRequest = serde_json::from_str(&order).with_context(|| "read the order".into())?;
-    let server = scratch::Server::start(&config.work_dir).await?;
-    server.load((&mut input).take(order.dump)).await?;
-    let saved = saved::Backup::open(config, &server, &order).await?;
     let cluster = Cluster::find(config, &order).await?;
-    let plan = plan::plan(&saved.apps, &cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?);
+    let (server, archive) = archive::receive(config, &order, &cluster.client, &mut input).await?;
+    let mut saved = saved::Backup::open(config, &server, &order).await?;
+    saved.archive = archive;
+
+    let current = cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?;
+    if let Some(name) = &order.app {
+        saved.narrow_to(&server, name).await?;
+    }
+    if let Some(name) = &order.new_name {
+        copy::rename(&mut saved, name, &cluster.domain, &current)?;
+    }
+    let plan = plan::plan(&saved.apps, &current);
     send_line(&serde_json::to_string(&plan).with_context(|| "write the plan".into())?)?;
     if read_line(&mut input).await?.is_none_or(|reply| reply.trim() != CONFIRMED) {
         send_line(FINISHED)?;
@@ -98,9 +111,22 @@ pub async fn run(config: &Config) -> Result<bool> {
             }
         }
     }
+    network::restore(&saved, &cluster.client, current.iter().all(App::is_system))
+        .await
+        .with_context(|| "restore the network rules".into())?;
+
     // Roles and tokens refer to apps.
-    copy_access_records(&saved, &cluster, &["users", "grants", "tokens", "audit_log"]).await?;
-    copy_access_records(&saved, &cluster, &["repositories", "notification_settings", "notification_channels"]).await?;
+    if order.app.is_none() {
+        copy_access_records(
+            &saved,
+            &cluster,
+            &["users", "audit_log", "notification_settings", "notification_channels"],
+        )
+        .await?;
+    }
+    if order.new_name.is_none() {
+        copy_access_records(&saved, &cluster, &["grants", "tokens", "repositories"]).await?;
+    }
     send_line(FINISHED)?;
     Ok(complete)
 }

@@ -17,7 +17,7 @@ pub(crate) fn plan(saved: &[SavedApp], current: &[App]) -> Plan {
     let apps = saved.iter().map(|saved| PlannedApp {
         name: saved.app.name.clone(),
         fate: fate(&saved.app.name),
-        databases: saved.databases().count(),
+        databases: saved.databases().count() + saved.tenants().count(),
     });
     Plan { apps: apps.collect() }
 }

@@ -12,7 +12,8 @@ use flynn_types::engine::TenantId;
 use flynn_types::image::Artifact;
 use flynn_types::router::{Route, RoutePolicy};
 
-use crate::error::{Result, ResultExt as _};
+use crate::archive::SavedArchive;
+use crate::error::{Result, ResultExt as _, failure};
 use crate::scratch::Server;
 use crate::service::Service;
 use crate::{Config, report};
@@ -40,9 +41,15 @@ pub(crate) struct SavedApp {
     pub(crate) schedules: Vec<Schedule>,
     /// By route id.
     pub(crate) route_policies: BTreeMap<String, RoutePolicy>,
+    /// For a copy: the resources as the backup has them, by their new ids.
+    pub(crate) originals: BTreeMap<String, Resource>,
 }
 
 impl SavedApp {
+    pub(crate) fn original<'a>(&'a self, resource: &'a Resource) -> &'a Resource {
+        self.originals.get(&resource.id).unwrap_or(resource)
+    }
+
     /// Returns the databases in the platform's own server.
     pub(crate) fn databases(&self) -> impl Iterator<Item = &Resource> {
         let databases =
@@ -65,6 +72,10 @@ pub(crate) struct Backup {
     pub(crate) apps: Vec<SavedApp>,
     pub(crate) files: Option<SavedFiles>,
     pub(crate) client: Client,
+    /// `None` for the layout of earlier releases.
+    pub(crate) archive: Option<SavedArchive>,
+    pub(crate) is_one_app: bool,
+    pub(crate) is_copy: bool,
     _controller: Service,
 }
 
@@ -76,7 +87,42 @@ pub(crate) struct SavedFiles {
 }
 
 impl Backup {
+    /// Forgets the other apps, with their files, teams, roles and tokens.
+    pub(crate) async fn narrow_to(&mut self, server: &Server, name: &str) -> Result<()> {
+        let names = self.apps.iter().map(|saved| &*saved.app.name).collect::<Vec<_>>().join(", ");
+        self.apps.retain(|saved| saved.app.name == name);
+        let saved =
+            self.apps.first().ok_or_else(|| failure(format!("the backup has no app {name}: it has {names}")))?;
+        self.is_one_app = true;
+
+        // The names of an image's files have ids that its artifact has too.
+        let images = serde_json::json!(saved.artifacts).to_string();
+        let is_own = |file: &String| {
+            let id = file.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
+            file.contains(&saved.app.id) || images.contains(file) || (id.len() >= 32 && images.contains(id))
+        };
+        self.files.iter_mut().for_each(|files| files.names.retain(is_own));
+
+        let mut sql = server.connect(&self.database).await?;
+        for statement in [
+            "DELETE FROM grants WHERE app_id IS DISTINCT FROM $1::uuid",
+            "DELETE FROM tokens WHERE app_ids IS DISTINCT FROM ARRAY[$1::uuid]",
+            "DELETE FROM repositories WHERE app_id <> $1::uuid",
+            "DELETE FROM teams WHERE name <> (SELECT team FROM apps WHERE app_id = $1::uuid)",
+        ] {
+            sqlx::query(statement)
+                .bind(&saved.app.id)
+                .execute(&mut sql)
+                .await
+                .with_context(|| format!("single out {name}"))?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn open(config: &Config, server: &Server, order: &RestoreRequest) -> Result<Self> {
+        // The controller would have their providers purge them. Older schemas lack the table.
+        let _ = sqlx::query("DELETE FROM deleted_objects").execute(&mut server.connect(&order.database).await?).await;
+
         let environment = server.environment(&order.database);
         let controller = Service::start(&config.program, "controller", "AUTH_KEY", server.dir(), environment).await?;
         let client = Client::new(&controller.url, controller.key.expose());
@@ -103,6 +149,9 @@ impl Backup {
             apps,
             files,
             client,
+            archive: None,
+            is_one_app: false,
+            is_copy: false,
             _controller: controller,
         })
     }

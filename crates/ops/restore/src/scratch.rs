@@ -41,6 +41,14 @@ const EXPECTED_ERRORS: [&str; 5] = [
 ];
 const MAX_REPORTED_ERRORS: usize = 10;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Strictness {
+    /// A restore saves what it can.
+    Warn,
+    /// A proof fails at any error, and if a table has fewer rows than the dump.
+    Fail,
+}
+
 pub(crate) struct Server {
     dir: PathBuf,
     account: Option<Account>,
@@ -111,11 +119,13 @@ impl Server {
     }
 
     /// Loads a compressed dump of all databases.
-    pub(crate) async fn load(&self, mut dump: impl AsyncRead + Unpin) -> Result<()> {
+    pub(crate) async fn load(&self, mut dump: impl AsyncRead + Unpin, strictness: Strictness) -> Result<()> {
         let loading = || "load the databases of the backup".to_owned();
         let log = self.dir.join("load.log");
-        let script = "set -o pipefail; gzip --decompress | psql --quiet --output=/dev/null";
-        let mut psql = self.bash(script);
+        let checks = if strictness == Strictness::Fail { r#"| LC_ALL=C awk "$CHECKS""# } else { "" };
+        let mut psql =
+            self.bash(&format!("set -o pipefail; gzip --decompress {checks} | psql --quiet --output=/dev/null"));
+        psql.env("CHECKS", include_str!("count_rows.awk"));
         psql.envs(self.environment("postgres")).stdin(Stdio::piped());
         let mut psql = psql.stderr(std::fs::File::create(&log).with_context(loading)?).spawn().with_context(loading)?;
         let mut input = psql.stdin.take().ok_or_else(|| failure("psql takes no input"))?;
@@ -127,6 +137,9 @@ impl Server {
         let status = psql.wait().await.with_context(loading)?;
         let stderr = String::from_utf8_lossy(&std::fs::read(&log).with_context(loading)?).into_owned();
         let errors: Vec<_> = unexpected(&stderr).collect();
+        if let Some(first) = errors.first().filter(|_| strictness == Strictness::Fail) {
+            return Err(failure(*first));
+        }
         if !status.success() {
             let last = errors.last().copied().or(stderr.lines().last()).unwrap_or_default();
             return Err(failure(format!("the databases of the backup cannot be loaded ({status}): {last}")));

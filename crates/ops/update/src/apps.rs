@@ -22,9 +22,7 @@ pub(crate) async fn to_update(
         apps.push(App { pending_probes: pending_probes(component, &observed), ..app });
     }
 
-    // An instance without a release is still being created, from the images that the controller knows.
-    let instances = controller.apps().await?.into_iter().filter(|app| !app.release_id.is_empty());
-    for name in instances.filter_map(|app| InstanceName::of(&app)).collect::<Vec<_>>() {
+    for name in controller.instances_in_use().await? {
         apps.push(next_step(controller, &Component::of_instance(name), update, &inputs).await?.0);
     }
 

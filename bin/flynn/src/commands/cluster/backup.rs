@@ -8,8 +8,10 @@ use chrono::Utc;
 use flynn_archive::{Archive, MemberChecksum, Recipients, Writer};
 use flynn_backup::cluster::{self as backup, DUMPS, Dump};
 use flynn_controller_client::{Client, ClientError};
+use flynn_types::backup::BackupOptions;
 use flynn_types::controller::ExpandedFormation;
 
+use crate::commands::backup::download;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::ProgressIo;
@@ -23,7 +25,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let target = Target::open(arguments.value("--file"))?;
     let quiet = arguments.has("--quiet");
     output::message("Creating cluster backup...");
-    if let Some(recipients) = recipients {
+    let options = BackupOptions { without_volumes: arguments.has("--no-volumes") };
+    if let Some(archive) = controller.new_archive(options).await? {
+        download::save(archive, &target, recipients, quiet).await?;
+    } else if let Some(recipients) = recipients {
         // It cannot be read back without a private key.
         let mut encrypted = recipients.encrypt(target.writer(true)?)?;
         write(&controller, &target, &mut encrypted, quiet).await?;
@@ -42,6 +47,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
+/// Puts the archive together for a cluster of an earlier version.
 async fn write(
     controller: &Client,
     target: &Target,

@@ -6,10 +6,14 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use flynn_archive::Archive;
+use flynn_archive::{Archive, Member};
 use flynn_backup::cluster::{self as backup, DUMPS};
-use flynn_backup::restore::{CONFIRMED, FINISHED, Plan, RestoreAction, RestoreRequest};
+use flynn_backup::complete;
+use flynn_backup::restore::{
+    CONFIRMED, EXTENDED_OPTION, FINISHED, Plan, RestoreAction, RestoreRequest, Source as BackupSource,
+};
 use flynn_controller_client::Client;
+use flynn_types::backup::Contents;
 use flynn_types::controller::{App, ExpandedFormation, NewJob, Release};
 use parking_lot::Mutex;
 
@@ -25,20 +29,29 @@ const APPLIANCE: &str = "postgres";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let path = arguments.value("--file");
-    let backup = Backup::open(path, arguments.value("--identity").map(Path::new))?;
-    if arguments.has("--check") {
-        return backup.print_summary(path, arguments.has("--identity"));
+    let identity = arguments.value("--identity").map(Path::new);
+    let backup = (!arguments.has("--backup")).then(|| Backup::open(path, identity)).transpose()?;
+    if let Some(backup) = backup.as_ref().filter(|_| arguments.has("--check")) {
+        return backup.print_summary(path, identity.is_some());
     }
+
     let controller = context.controller().await?;
     let is_new_cluster = controller.apps().await?.iter().all(App::is_system);
-    let order = backup.order(&controller).await?;
-    let dump = backup.archive.member(DUMPS[0].member).ok_or_else(|| missing(DUMPS[0].member))?;
+    let order = order(context, &controller, backup.as_ref(), arguments).await?;
+    let is_extended = order.source != BackupSource::Dump || order.app.is_some();
+    if is_extended {
+        crate::commands::backup::overview(&controller).await?;
+    }
+
+    let dump: Source = match backup {
+        Some(backup) => Box::new(backup.upload),
+        None => Box::new(io::empty()),
+    };
     let mut first = serde_json::to_vec(&order).map_err(|err| Failure::new(err.to_string()))?;
     first.push(b'\n');
     output::message(&format!("Reading the backup of the cluster {}...", order.domain));
     let (confirmation_sender, confirmation) = mpsc::channel();
-    let length = dump.length();
-    let dump = ProgressIo::new(dump, arguments.has("--quiet")).with_total(length);
+    let dump = ProgressIo::new(dump, arguments.has("--quiet")).with_total(order.dump);
     let input: Source =
         Box::new(io::Cursor::new(first).chain(dump).chain(ConfirmationReader { confirmation, rest: Vec::new() }));
     let outcome = Arc::new(Mutex::new(Outcome::NoPlanYet));
@@ -47,13 +60,13 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         confirmation_sender: Some(confirmation_sender),
         assume_yes: arguments.has("--yes"),
         // The user cannot be prompted if the backup was read from stdin.
-        can_prompt: path.is_some(),
+        can_prompt: path.is_some() || arguments.has("--backup"),
         outcome: Arc::clone(&outcome),
     };
     let release = controller.current_release(APPLIANCE).await?;
-    let result = attach::pipe(&controller, APPLIANCE, job(&release), input, Box::new(job_output)).await;
+    let result = attach::pipe(&controller, APPLIANCE, job(&release, is_extended), input, Box::new(job_output)).await;
     let outcome = *outcome.lock();
-    if is_new_cluster && matches!(outcome, Outcome::Confirmed | Outcome::Finished) {
+    if is_new_cluster && !is_extended && matches!(outcome, Outcome::Confirmed | Outcome::Finished) {
         super::network::open_after_restore(&controller).await?;
     }
     match outcome {
@@ -86,10 +99,14 @@ enum Outcome {
     Finished,
 }
 
-fn job(release: &Release) -> NewJob {
+fn job(release: &Release, is_extended: bool) -> NewJob {
     NewJob {
         release_id: release.id.clone(),
-        args: ["/bin/flynn-system", "restore"].map(str::to_owned).to_vec(),
+        args: ["/bin/flynn-system", "restore"]
+            .into_iter()
+            .chain(is_extended.then_some(EXTENDED_OPTION))
+            .map(str::to_owned)
+            .collect(),
         data: true,
         disable_log: true,
         ..NewJob::default()
@@ -102,7 +119,10 @@ fn missing(name: &str) -> Failure {
 
 /// A backup that is complete.
 struct Backup {
-    archive: Archive,
+    /// The part that the job needs.
+    upload: Member,
+    /// `None` for the layout of earlier releases.
+    contents: Option<Contents>,
     /// Environment of the controller that wrote it.
     controller: BTreeMap<String, String>,
 }
@@ -122,14 +142,15 @@ impl Backup {
         let mut apps: BTreeMap<String, ExpandedFormation> = archive.json(backup::APPS)?.unwrap_or_default();
         let controller =
             apps.remove("controller").and_then(|app| app.release).ok_or_else(|| missing(backup::APPS))?.env;
-        for (at, dump) in DUMPS.iter().enumerate() {
-            match archive.member(dump.member) {
-                Some(member) => dump.check(member)?,
-                None if at == 0 => return Err(missing(dump.member)),
-                None => {}
-            }
+        if let Some(contents) = complete::contents_of(&archive)? {
+            return Ok(Self { upload: archive.whole(), contents: Some(contents), controller });
         }
-        Ok(Self { archive, controller })
+
+        for dump in &DUMPS {
+            archive.member(dump.member).map(|member| dump.check(member)).transpose()?;
+        }
+        let upload = archive.member(DUMPS[0].member).ok_or_else(|| missing(DUMPS[0].member))?;
+        Ok(Self { upload, contents: None, controller })
     }
 
     fn domain(&self) -> &str {
@@ -139,6 +160,7 @@ impl Backup {
     /// Reports that the backup is complete and how to bootstrap a cluster from it.
     fn print_summary(&self, path: Option<&str>, is_encrypted: bool) -> Result<(), Failure> {
         output::message(&format!("This is a complete backup of the cluster {}.", self.domain()));
+        crate::commands::backup::print_left_out(self.contents.as_ref().map_or(&[], |contents| &contents.left_out));
         let path = path.unwrap_or("FILE");
         let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
         let path = output::shell_word(path);
@@ -154,19 +176,37 @@ impl Backup {
         }
         Ok(())
     }
+}
 
-    async fn order(&self, controller: &Client) -> Result<RestoreRequest, Failure> {
-        let database = self.controller.get("PGDATABASE").ok_or_else(|| missing("the controller's database"))?;
-        // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
-        let release = controller.current_release("controller").await?;
-        let key = release.env.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
-        Ok(RestoreRequest {
-            dump: self.archive.member(DUMPS[0].member).map_or(0, |dump| dump.length()),
-            database: database.clone(),
-            domain: self.domain().to_owned(),
-            key: key.into(),
-        })
+/// Without a file, the request is for a backup that this cluster has stored.
+async fn order(
+    context: &Context,
+    controller: &Client,
+    file: Option<&Backup>,
+    arguments: &Arguments,
+) -> Result<RestoreRequest, Failure> {
+    let app = if context.has_app_option() { Some(context.app()?) } else { None };
+    let (app, new_name) = (arguments.value("--app").or(app), arguments.value("--as"));
+    if app.is_none() && new_name.is_some() {
+        return Err(Failure::new("--as makes a copy of one app: name that app with --app"));
     }
+
+    // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
+    let own = controller.current_release("controller").await?.env;
+    let saved = file.map_or(&own, |file| &file.controller);
+    Ok(RestoreRequest {
+        dump: file.map_or(0, |file| file.upload.length()),
+        database: saved.get("PGDATABASE").cloned().ok_or_else(|| missing("the controller's database"))?,
+        domain: saved.get("DEFAULT_ROUTE_DOMAIN").cloned().unwrap_or_default(),
+        key: own.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default().into(),
+        source: match file {
+            Some(file) if file.contents.is_some() => BackupSource::Archive,
+            Some(_) => BackupSource::Dump,
+            None => BackupSource::Stored(arguments.value("--backup").unwrap_or_default().to_owned()),
+        },
+        app: app.map(str::to_owned),
+        new_name: new_name.map(str::to_owned),
+    })
 }
 
 /// Parses the job's output line by line. The first line is the plan; the user's confirmation goes to the job's input.

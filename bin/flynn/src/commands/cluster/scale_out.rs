@@ -3,7 +3,7 @@
 use flynn_catalogue::{Catalogue, Component};
 use flynn_controller_client::Client;
 use flynn_types::controller::{Processes, Tags};
-use flynn_types::engine::{InstanceName, ResourceOptions};
+use flynn_types::engine::ResourceOptions;
 
 use crate::commands::scale;
 use crate::context::Context;
@@ -27,7 +27,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     for component in Catalogue::own().active() {
         scale_up(&controller, component).await?;
     }
-    for name in controller.apps().await?.iter().filter_map(InstanceName::of) {
+    for name in controller.instances_in_use().await? {
         let component = Component::of_instance(name);
         if !ResourceOptions::of_instance(name, &deploy::base(&controller, &component.name).await?).cache {
             accept_peers(&controller, &component.name).await?;

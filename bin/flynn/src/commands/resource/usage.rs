@@ -16,8 +16,19 @@ pub(in crate::commands) async fn show(
     as_json: bool,
 ) -> Result<(), Failure> {
     let app = context.app()?;
-    let (resource, usage) = find(&context.controller().await?, app, reference).await?;
-    if as_json { output::print_json(&usage) } else { print(app, &resource, &usage) }
+    let controller = context.controller().await?;
+    let (resource, usage) = find(&controller, app, reference).await?;
+    let ranges = controller.restorable_times(app, &resource.id).await?;
+    if as_json {
+        let mut json = serde_json::json!(usage);
+        json["restorable_times"] = serde_json::json!(ranges);
+        return output::print_json(&json);
+    }
+
+    print(app, &resource, &usage)?;
+    ranges
+        .iter()
+        .try_for_each(|range| output::print_line(&format!("{:17}{} to {}", "Restorable:", range.from, range.to)))
 }
 
 pub(in crate::commands) async fn set_limits(

@@ -2,6 +2,7 @@
 
 use flynn_controller_client::Client;
 use flynn_controller_client::ClientError;
+use flynn_types::backup::{BackupState, LATEST};
 use flynn_types::controller::{DETACHED, Release, Volume, VolumeMount};
 use flynn_types::resource::{ResourceType, parse_value};
 
@@ -145,6 +146,10 @@ pub(super) async fn attach(controller: &Client, app: &str, id: &str, job: Option
 }
 
 pub(super) async fn restore(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
+    if let Some(backup) = arguments.value("--backup") {
+        return restore_backup(controller, app, backup, arguments).await;
+    }
+
     let id = arguments.value("<snapshot>").unwrap_or_default();
     let snapshot = controller.volume_snapshots(app).await?.into_iter().find(|snapshot| snapshot.id == id);
     let snapshot =
@@ -152,6 +157,40 @@ pub(super) async fn restore(controller: &Client, app: &str, arguments: &Argument
     let source = controller.app_volume(app, &snapshot.volume_id).await?;
     let number = number_for(controller, app, &source, arguments.value("<job>")).await?;
     switch(controller, app, &controller.copy_snapshot(app, id).await?, number).await
+}
+
+async fn restore_backup(controller: &Client, app: &str, reference: &str, arguments: &Arguments) -> Result<(), Failure> {
+    let job = arguments.value("<job>").unwrap_or_default();
+    let names = [job.to_owned(), format!("{job}.1")];
+    let mut backups = controller.app_backups(app).await?;
+    for backup in &mut backups {
+        backup
+            .volumes
+            .retain(|saved| saved.id == job || names.contains(&format!("{}.{}", saved.job_type, saved.number)));
+    }
+    backups.retain(|it| {
+        !it.volumes.is_empty() && (it.id == reference || (reference == LATEST && it.state == BackupState::Good))
+    });
+    let backup = backups.first().ok_or_else(|| {
+        Failure::new(format!("no backup {reference} has a volume of {job}: see `flynn -a {app} backup`"))
+    })?;
+
+    let mut copies = Vec::new();
+    for saved in &backup.volumes {
+        copies.push((controller.copy_saved_volume(app, &backup.id, &saved.id).await?, saved.number));
+    }
+    for (copy, number) in copies {
+        if arguments.has("--replace") {
+            switch(controller, app, &copy, number).await?;
+        } else {
+            output::message(&format!(
+                "This detached volume has the files of {} from the backup {}:",
+                copy.path, backup.id
+            ));
+            output::print_line(&copy.id)?;
+        }
+    }
+    Ok(())
 }
 
 /// Attaches the volume to a job, and waits until that job runs on it.

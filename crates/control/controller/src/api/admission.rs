@@ -138,7 +138,8 @@ fn begin_entry(caller: &Caller, operation: &Operation, headers: &HeaderMap) {
 
 /// Returns the time limit for the response, or for the start of a stream.
 fn timeout_for(api: &ApiState, method: &Method, path: &str) -> Duration {
-    if (*method == Method::POST && path.ends_with("/resources")) || (*method == Method::PUT && path.ends_with("/dump"))
+    if (*method == Method::POST && (path.ends_with("/resources") || path.ends_with("/copy")))
+        || (*method == Method::PUT && path.ends_with("/dump"))
     {
         return COPY_TIMEOUT;
     }

@@ -13,8 +13,8 @@ use flynn_types::error::{ApiError, ErrorCode};
 use flynn_types::id::AppId;
 use tracing::warn;
 
-use super::route;
 use super::route::domain::MAX_LABEL_LEN;
+use super::{deleted, route};
 use crate::audit;
 use crate::auth::{Authorized, Caller, Permission};
 use crate::input::{Page, QueryInput};
@@ -48,6 +48,7 @@ pub(super) fn endpoints() -> Endpoints {
         .forcible()
         .request::<App>()
         .delete("/apps/{app}", Permission::App(Action::Delete), "Delete an app and its objects (asynchronous)", delete)
+        .parameter::<bool>("purge", "Deletes its data at once instead of in seven days")
         .forcible()
         .post("/apps/{app}/meta", Permission::App(Action::Deploy), "Change an app", update)
         .forcible()
@@ -180,7 +181,7 @@ fn check_system_flags(old: &App, new: &App) -> Result<()> {
 }
 
 /// Clients and components find the platform's apps by name, also those that a cluster lacks.
-fn check_name_is_not_reserved(name: &str) -> Result<()> {
+pub(super) fn check_name_is_not_reserved(name: &str) -> Result<()> {
     if flynn_catalogue::Catalogue::own().component(name).is_some()
         || flynn_types::engine::InstanceName::parse(name).is_some()
     {
@@ -211,7 +212,7 @@ fn already_exists(message: String) -> Error {
     ApiError::new(ErrorCode::ObjectExists, message).into()
 }
 
-fn event(app: &App) -> NewEvent {
+pub(super) fn event(app: &App) -> NewEvent {
     NewEvent::new(EventType::App, &app.id, app).app_str(&app.id)
 }
 
@@ -324,13 +325,34 @@ async fn rename(
     Ok(Json(app))
 }
 
-/// Enqueues the deletion for the worker.
-async fn delete(State(api): State<ApiState>, guard: PlatformGuard, Authorized(app): Authorized) -> Result<()> {
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct DeleteOptions {
+    purge: bool,
+}
+
+/// Hides the app, or enqueues a deletion for the worker that cannot be undone.
+async fn delete(
+    State(api): State<ApiState>,
+    guard: PlatformGuard,
+    QueryInput(options): QueryInput<DeleteOptions>,
+    Authorized(app): Authorized,
+) -> Result<()> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
     guard.check_deletion(change.sql(), &app).await?;
-    Task::AppDeletion(app).enqueue(change.sql(), Start::Now).await?;
-    change.commit().await
+
+    if options.purge && !app.is_system() {
+        deleted::purge_leftovers(change.sql(), &app).await?;
+    }
+    if options.purge || app.is_system() || store::app::is_being_deleted(change.sql(), app.uuid()?).await? {
+        Task::AppDeletion(app).enqueue(change.sql(), Start::Now).await?;
+    } else {
+        deleted::hide_app(&mut change, &app).await?;
+    }
+    change.commit().await?;
+    deleted::announce(&api);
+    Ok(())
 }
 
 async fn collect_garbage(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<()> {

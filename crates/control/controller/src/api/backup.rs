@@ -1,4 +1,4 @@
-//! Creates and records cluster backups.
+//! Creates and records cluster backups in the layout of earlier releases, which has no volumes.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -75,7 +75,7 @@ async fn record(api: &ApiState, backup: &ClusterBackup) -> Result<ClusterBackup>
 }
 
 /// Returns the system apps that a restore needs before it has a database.
-async fn apps(api: &ApiState) -> Result<BTreeMap<&'static str, ExpandedFormation>> {
+pub(crate) async fn apps(api: &ApiState) -> Result<BTreeMap<&'static str, ExpandedFormation>> {
     let mut sql = api.sql().await?;
     let mut apps = BTreeMap::new();
     for (name, is_required) in backup::described_apps() {

@@ -3,7 +3,7 @@
 mod scale;
 mod stream;
 
-pub(super) use scale::scale_to_zero;
+pub(super) use scale::{put_back, scale_to_zero};
 
 use std::collections::BTreeMap;
 

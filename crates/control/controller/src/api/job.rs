@@ -8,8 +8,8 @@ mod running;
 mod terminal;
 mod transfer;
 
-pub(crate) use run::JobPlan;
 pub(super) use run::run_for_output;
+pub(crate) use run::{JobPlan, run_attached};
 
 use axum::Json;
 use axum::extract::{Path, State};

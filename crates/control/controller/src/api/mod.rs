@@ -9,6 +9,7 @@ mod backup;
 mod build;
 mod cluster;
 mod cors;
+mod deleted;
 mod deployment;
 mod endpoints;
 mod environment;
@@ -35,6 +36,7 @@ mod route;
 mod schedule;
 mod sink;
 mod status;
+mod stored_backup;
 mod volume;
 mod watch;
 
@@ -45,9 +47,12 @@ use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 
 use crate::state::ApiState;
+pub(crate) use backup::apps as described_apps;
 pub(crate) use cluster::is_domain;
+pub(crate) use deleted::purge_deleted;
 use endpoints::Endpoints;
-pub(crate) use job::{JobPlan, host_error};
+pub(crate) use job::{JobPlan, host_error, run_attached};
+pub(crate) use network::policy as network_policy;
 pub(crate) use people::normalize_email;
 pub(crate) use route::dashboard;
 pub(crate) use status::HealthCheck;
@@ -64,6 +69,8 @@ fn endpoints() -> Endpoints {
         .merge(app::endpoints())
         .merge(artifact::endpoints())
         .merge(backup::endpoints())
+        .merge(stored_backup::endpoints())
+        .merge(deleted::endpoints())
         .merge(build::endpoints())
         .merge(environment::endpoints())
         .merge(log_search::endpoints())

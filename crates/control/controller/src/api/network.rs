@@ -76,7 +76,7 @@ fn unavailable(err: DiscoverdError) -> Error {
     ApiError::unavailable(format!("cannot ask discoverd for the network policy: {err}")).into()
 }
 
-async fn policy(api: &ApiState) -> Result<NetworkPolicy> {
+pub(crate) async fn policy(api: &ApiState) -> Result<NetworkPolicy> {
     let stored = discoverd(api)?.document(SERVICE).read().await.map_err(unavailable)?;
     Ok(stored.map(|revision| revision.value).unwrap_or_default())
 }

@@ -4,6 +4,8 @@ mod in_instance;
 mod provision;
 mod usage;
 
+pub(super) use provision::delete_data;
+
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use flynn_types::access::Action;
@@ -198,7 +200,7 @@ fn check_one_team(caller: &Caller, apps: &[OwnedApp]) -> Result<()> {
 }
 
 /// Emits one event for each app, or a single one if there are no apps.
-fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
+pub(super) fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
     let event = || NewEvent::new(kind, &resource.id, resource);
     if apps.is_empty() {
         change.emit(event());
@@ -217,6 +219,7 @@ async fn store(
     apps: &[App],
     name: &str,
 ) -> Result<Resource> {
+    store::deleted::remove(change.sql(), id).await?;
     if !store::instance::cancel_removal(change.sql(), &new.external_id).await? {
         return Err(ApiError::unavailable("this database is just being removed: try again in a minute").into());
     }

@@ -7,6 +7,7 @@ mod ownership;
 mod policy;
 mod rules;
 mod status;
+pub(super) mod undelete;
 
 pub(super) use certificate::check as check_certificate;
 

@@ -1,6 +1,7 @@
 //! Volumes.
 
 mod mounts;
+mod saved;
 mod snapshots;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +48,7 @@ pub(super) fn endpoints() -> Endpoints {
             attach,
         )
         .merge(mounts::endpoints())
+        .merge(saved::endpoints())
         .merge(snapshots::endpoints())
 }
 

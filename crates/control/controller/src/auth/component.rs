@@ -15,7 +15,8 @@ const ROUTER: &[&str] = &[
     "PUT /acme/records/*",
     "DELETE /acme/*",
 ];
-const STATUS: &[&str] = &["GET /apps", "GET /active-jobs", "GET /routes", "GET /acme/records", "GET /backup"];
+const STATUS: &[&str] =
+    &["GET /apps", "GET /active-jobs", "GET /routes", "GET /acme/records", "GET /backup", "GET /backups"];
 const SCHEDULER: &[&str] = &[
     "GET /formations",
     "GET /active-jobs",

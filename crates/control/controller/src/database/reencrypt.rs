@@ -19,7 +19,10 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 12] = [
+const TABLES: [Table; 15] = [
+    Table("backup_settings", ("id", "int"), &["settings"]),
+    Table("stored_backups", ("id", "text"), &["place"]),
+    Table("deleted_objects", ("id", "uuid"), &["data"]),
     Table("database_authority", ("id", "uuid"), &["key"]),
     Table("repositories", ("id", "uuid"), &["private_key", "signing_key"]),
     Table("notification_channels", ("id", "uuid"), &["secret_target", "signing_key"]),

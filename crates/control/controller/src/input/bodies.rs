@@ -3,6 +3,7 @@
 
 use flynn_types::access::{Amounts, AppAccessChange, Invitation, Role, Token};
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, WithExternalAccount};
+use flynn_types::backup::BackupSettings;
 use flynn_types::controller::{
     App, DomainMigration, Formation, HistoryEntry, Job, NewJob, Provider, Release, Resource, ResourceReq,
     ScaleRequestEvent, Schedule, Sink, Strategy, Volume, VolumeMount,
@@ -279,6 +280,10 @@ bodies! {
     NotificationSettings: [], [
         ("smtp_url", URL), ("smtp_user", SHORT), ("smtp_password", Kind::Text(1024)), ("mail_from", SHORT),
         ("smtp_ca_certificate", LONG), ("allowed_networks", NAMES),
+    ];
+    BackupSettings: [], [
+        ("destination", Kind::Object(&[("url", URL), ("env", TEXT_MAP), ("key", LONG)])), ("schedule", SHORT),
+        ("time_zone", SHORT), ("keep_daily", U16), ("keep_weekly", U16), ("keep_monthly", U16),
     ];
     AccessRecords: [], [("rows", Kind::List(&Kind::Any))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];

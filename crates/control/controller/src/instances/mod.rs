@@ -7,7 +7,7 @@ mod server;
 pub(crate) mod tenant;
 mod upkeep;
 
-pub(crate) use server::image_of;
+pub(crate) use server::{image_of, primary, release_of, set_running};
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -15,8 +15,8 @@ use std::sync::OnceLock;
 use flynn_controller_client::Client;
 use flynn_discoverd_client::Client as Discoverd;
 use flynn_http::ClientError;
-use flynn_types::controller::Provider;
-use flynn_types::engine::{ENGINES, Engine, PLATFORM_SERVER};
+use flynn_types::controller::{Provider, Resource};
+use flynn_types::engine::{ENGINES, Engine, PLATFORM_SERVER, TenantId};
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 use tokio::sync::watch;
@@ -58,6 +58,12 @@ pub(crate) fn engine_of(provider: &Provider) -> Option<&'static Engine> {
     Engine::of_provider(&provider.name).filter(|engine| provider.url == provider_url(engine))
 }
 
+/// Whether a server of this cluster has the resource's data. Go Flynn's Redis, MySQL and MongoDB left only their records.
+pub(crate) fn is_in_our_server(provider: &Provider, resource: &Resource) -> bool {
+    engine_of(provider)
+        .is_some_and(|engine| engine.provider == PLATFORM_SERVER || TenantId::parse(&resource.external_id).is_some())
+}
+
 fn provider_url(engine: &Engine) -> String {
     if engine.provider == PLATFORM_SERVER {
         PLATFORM_PROVIDER_URL.to_owned()
@@ -85,6 +91,11 @@ fn discoverd(api: &ApiState) -> Result<&Discoverd> {
         .ok_or_else(|| ApiError::unavailable("databases cannot be found: there is no discoverd"))?)
 }
 
+/// Until a bootstrap has ended, a restored cluster has the images of the old one, and lacks its data.
+pub(crate) async fn is_bootstrapped(api: &ApiState) -> Result<bool> {
+    Ok(matches!(discoverd(api)?.meta("cluster-monitor").await, Ok(Some(_))))
+}
+
 /// Passes on the message of a peer, or of our own API.
 pub(crate) fn request_error(err: ClientError) -> Error {
     match err {
@@ -93,6 +104,6 @@ pub(crate) fn request_error(err: ClientError) -> Error {
     }
 }
 
-fn random_name() -> String {
+pub(crate) fn random_name() -> String {
     hex::encode(rand::random::<[u8; 16]>())
 }

@@ -32,7 +32,7 @@ async fn system_app(sql: &mut PgConnection, name: &str) -> Result<Option<App>> {
 }
 
 /// Returns an empty release if there is no such system app, or if it has no release yet.
-pub(super) async fn release_of(sql: &mut PgConnection, name: &str) -> Result<Release> {
+pub(crate) async fn release_of(sql: &mut PgConnection, name: &str) -> Result<Release> {
     match system_app(sql, name).await?.and_then(|app| ReleaseUuid::parse(&app.release_id).ok()) {
         Some(id) => store::release::get(sql, id).await,
         None => Ok(Release::default()),
@@ -62,10 +62,13 @@ pub(super) async fn ensure(
         None => api.instances.own_api().create_app(&component.app()).await.map_err(request_error)?,
     };
     // A cluster that was bootstrapped from a backup has the app, but neither its jobs nor its images.
-    if store::formation::of_app(&mut sql, app.uuid()?).await?.iter().all(|formation| formation.processes.is_empty()) {
+    let formations = store::formation::of_app(&mut sql, app.uuid()?).await?;
+    if formations.iter().all(|formation| formation.processes.is_empty()) {
         let release = first_release(&mut sql, name, options, password).await?;
         start_jobs(api, &component, Release { app_id: app.id, ..release }).await.map_err(request_error)?;
         api.instances.wake();
+    } else if formations.iter().flat_map(|formation| formation.processes.values()).all(|count| *count == 0) {
+        set_running(api, name, true).await?;
     }
     drop(sql);
     wait_for_primary(api, &component.name, START_TIMEOUT).await
@@ -92,7 +95,7 @@ async fn first_release(
     let platform = store::app::get(sql, PLATFORM_SERVER).await?;
     let formations = store::formation::of_app(sql, platform.uuid()?).await?;
     let peers: i64 = formations.iter().filter_map(|formation| formation.processes.get(PLATFORM_SERVER)).sum();
-    release.env.insert("SINGLETON".to_owned(), (options.cache || peers < 2).to_string());
+    release.env.insert("SINGLETON".to_owned(), (options.cache || options.is_scratch || peers < 2).to_string());
     release.env.extend(options.cache.then(|| ("CACHE".to_owned(), "true".to_owned())));
     release.env.extend((!engine.can_share).then(|| (engine.password_variable.to_owned(), password.to_owned())));
 
@@ -136,8 +139,20 @@ async fn start_jobs(api: &ApiState, component: &Component, release: Release) -> 
     own_api.force_formation(&Formation { app_id, release_id: id, processes, ..Formation::default() }).await.map(drop)
 }
 
+/// Stops the peers of an instance, or starts them again on their volumes. Does not wait for them.
+pub(crate) async fn set_running(api: &ApiState, name: InstanceName, is_running: bool) -> Result<()> {
+    let release = release_of(&mut *api.sql().await?, &name.to_string()).await?;
+    let mut processes = Component::of_instance(name).declaration.replicas();
+    if !is_running || release.env.get("SINGLETON").is_some_and(|value| value == "true") {
+        processes.values_mut().for_each(|count| *count = is_running.into());
+    }
+
+    let formation = Formation { app_id: release.app_id, release_id: release.id, processes, ..Formation::default() };
+    api.instances.own_api().force_formation(&formation).await.map(drop).map_err(request_error)
+}
+
 /// Returns the primary of an instance, or of the platform's server. Waits out a failover.
-pub(super) async fn primary(api: &ApiState, name: &str) -> Result<PeerClient> {
+pub(crate) async fn primary(api: &ApiState, name: &str) -> Result<PeerClient> {
     wait_for_primary(api, name, FAILOVER_TIMEOUT).await
 }
 

@@ -4,12 +4,14 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use flynn_destination::streams::Chunks;
 use flynn_sirenia_client::TenantClient;
 use flynn_types::controller::Resource;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
-use futures_util::{Stream, TryStreamExt as _};
+use futures_util::Stream;
 
 use super::{random_name, request_error, server};
+use crate::backups;
 use crate::error::{Result, invalid};
 use crate::state::ApiState;
 use crate::store;
@@ -19,6 +21,11 @@ const LEASE_SECONDS: f64 = 180.0;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 pub(crate) fn check_options(engine: &Engine, options: &ResourceOptions) -> Result<()> {
+    if usize::from(options.backup.is_some()) + usize::from(options.at.is_some())
+        > usize::from(options.copy_of.is_some())
+    {
+        return Err(invalid("", "name a resource to copy, and either a backup or a time"));
+    }
     if options.cache && engine.can_share {
         return Err(invalid("", "only a Redis can be a cache"));
     }
@@ -52,10 +59,8 @@ pub(crate) async fn create(
         tenant.ensure(&password).await.map_err(request_error)?;
         let Some(original) = original else { return Ok(()) };
 
-        let original = client(api, original).await?;
-        let dump = original.dump().await.map_err(request_error)?;
-        tenant.load(&password, dump.bytes.map_err(io::Error::other)).await.map_err(request_error)?;
-        let limits = original.usage().await.map_err(request_error)?.own_limits;
+        let (dump, limits) = backups::dump_of(api, original, options).await?;
+        load(&tenant, &password, dump).await?;
         tenant.set_limits(&limits).await.map(drop).map_err(request_error)
     };
     let created = tokio::select! {
@@ -69,7 +74,13 @@ pub(crate) async fn create(
     created.map(|()| Resource { external_id: id.to_string(), env: id.variables(&password), ..Resource::default() })
 }
 
-async fn renew_lease(api: &ApiState, id: &TenantId) -> std::convert::Infallible {
+/// Fails with the reason of the dump's source, if that is what has failed.
+pub(crate) async fn load(tenant: &TenantClient, password: &str, dump: Chunks) -> Result<()> {
+    let (dump, source) = backups::Watched::of(dump);
+    source.explain(tenant.load(password, dump).await.map_err(request_error))
+}
+
+pub(crate) async fn renew_lease(api: &ApiState, id: &TenantId) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
         let _ = async { store::instance::remove_after(&mut *api.sql().await?, id, LEASE_SECONDS).await }.await; // the lease outlasts a failover

@@ -84,8 +84,7 @@ async fn remove(api: &ApiState, id: &TenantId) -> Result<()> {
 }
 
 async fn load_saved_dump(api: &ApiState, external_id: &str) -> Result<()> {
-    // Until the bootstrap has ended, the images are still those of the old cluster.
-    if !matches!(discoverd(api)?.meta("cluster-monitor").await, Ok(Some(_))) {
+    if !super::is_bootstrapped(api).await? {
         return Err(ApiError::unavailable("the databases of the backup wait for the end of the bootstrap").into());
     }
     let mut sql = api.sql().await?.detach();

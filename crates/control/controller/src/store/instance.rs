@@ -11,7 +11,9 @@ pub(crate) async fn directory(sql: &mut PgConnection) -> Result<Directory> {
     let rows = sqlx::query_as::<_, (String, Vec<String>)>(
         "SELECT a.name, ARRAY(SELECT l.app_id::text FROM resources r JOIN app_resources l USING (resource_id)
            WHERE starts_with(external_id, '/instances/' || a.name || '/') AND r.deleted_at IS NULL AND l.deleted_at IS NULL)
-         FROM apps a WHERE a.deleted_at IS NULL AND meta->>'flynn-system-app' = 'true' AND name ~ '^flynn-[a-z]+-[0-9]'",
+         FROM apps a WHERE a.deleted_at IS NULL AND meta->>'flynn-system-app' = 'true' AND name ~ '^flynn-[a-z]+-[0-9]'
+           AND (name !~ '-[0-9a-f]{8}$'
+                OR name IN (SELECT split_part(external_id, '/', 3) FROM resources WHERE deleted_at IS NULL))",
     );
     let rows = rows
         .fetch_all(&mut *sql)

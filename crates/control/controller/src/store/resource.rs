@@ -86,6 +86,13 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Resource> {
     Ok(resource(&row.ok_or(Error::NotFound)?)?)
 }
 
+pub(crate) async fn get_deleted(sql: &mut PgConnection, id: Uuid) -> Result<Option<Resource>> {
+    let row = sqlx::query(
+        "SELECT *, '{}'::uuid[] AS app_ids FROM resources WHERE resource_id = $1 AND deleted_at IS NOT NULL",
+    );
+    Ok(row.bind(id).fetch_optional(sql).await?.as_ref().map(resource).transpose()?)
+}
+
 /// Inserts a resource, or updates and restores an existing one.
 pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, new: &Resource) -> Result<()> {
     let insert = sqlx::query(

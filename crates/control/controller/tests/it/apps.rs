@@ -80,10 +80,10 @@ async fn generated_names_skip_existing_ones() {
 }
 
 #[tokio::test]
-async fn deletion_is_enqueued_and_critical_apps_need_force() {
+async fn a_purge_is_enqueued_and_critical_apps_need_force() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
-    controller.delete("/apps/shop").await.empty();
+    controller.delete("/apps/shop?purge=true").await.empty();
     controller.delete("/apps/nobody").await.not_found();
     let mut sql = controller.database.connect().await;
     let jobs: Vec<(String, sqlx::types::Json<App>)> =

@@ -142,6 +142,7 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             "/notification-channels".into(),
             json!({ "kind": "slack", "target": "https://example.com" }),
         ),
+        ("put", "/backup-settings", "/backup-settings".into(), json!({})),
         ("put", "/notification-settings", "/notification-settings".into(), json!({})),
         ("put", "/teams/{team}/quota", "/teams/default/quota".into(), json!({})),
         (
@@ -322,7 +323,11 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 22] = [
+const BODILESS: [&str; 26] = [
+    "/backups",
+    "/deleted/{id}",
+    "/saved-volumes/copy",
+    "/apps/{app}/backups/{backup}/volumes/{id}/copy",
     "/resources/{id}/dump",
     "/builds/claim",
     "/notification-channels/{id}/test",

@@ -8,6 +8,7 @@ mod endpoint_table;
 mod logins;
 mod notifications;
 mod teamwork;
+mod undelete;
 
 use base64::Engine as _;
 use flynn_controller::{Config, TokenKey};

@@ -26,13 +26,18 @@ pub(crate) async fn run(context: &Context, app: String, lease: &Lease) -> JobOut
     let mut deleted = AppDeletion { app_id: app.clone(), ..AppDeletion::default() };
     let done = async {
         let Ok(id) = app.parse::<uuid::Uuid>().map(AppId::from) else { return Ok(JobOutcome::Done) };
-        // An earlier attempt deleted the app, or it never existed.
-        let Some(stored) = context.controller.app(&app).await? else { return Ok(JobOutcome::Done) };
-
+        let Some(stored) = context.controller.app(&app).await? else {
+            if is_purged(&context.pool, &id).await? {
+                delete_files(context, lease, &id).await?;
+                delete_logs(context, &id).await;
+            }
+            return Ok(JobOutcome::Done);
+        };
         delete(context, lease, &id, &mut deleted).await?;
         // A component has no files. If its deletion waited for a blob store that is gone too, a later attempt would destroy
         // the component that `flynn-host fix` has restored meanwhile.
         if !Component::is_component(&stored) {
+            context.controller.delete_build_images(&app, "").await?;
             delete_files(context, lease, &id).await?;
         }
         delete_logs(context, &id).await;
@@ -88,7 +93,6 @@ async fn delete(context: &Context, lease: &Lease, id: &AppId, deleted: &mut AppD
 
 async fn delete_files(context: &Context, lease: &Lease, id: &AppId) -> Result<(), DeletionError> {
     let app = id.to_string();
-    context.controller.delete_build_images(&app, "").await?;
     for file in ["repos/ID.tar", "repos/ID", "ID-cache.tgz", "builds/ID"].map(|it| it.replace("ID", &app)) {
         lease.ensure_valid().await?;
         delete_file(context, &format!("{}/{file}", context.blobstore.base())).await?;
@@ -113,6 +117,13 @@ async fn delete_logs(context: &Context, app: &AppId) {
             tracing::warn!(%app, aggregator = aggregator.addr, %err, "cannot delete the app's log");
         }
     }
+}
+
+/// Whether an app was deleted earlier, and can no longer be undeleted.
+async fn is_purged(pool: &PgPool, app: &AppId) -> Result<bool, sqlx::Error> {
+    let query = "SELECT EXISTS (SELECT FROM apps WHERE app_id = $1 AND deleted_at IS NOT NULL
+        AND meta->>'flynn-system-app' IS DISTINCT FROM 'true' AND app_id NOT IN (SELECT id FROM deleted_objects))";
+    sqlx::query_scalar(query).bind(app.uuid()).fetch_one(pool).await
 }
 
 async fn unset_release(pool: &PgPool, app: &AppId) -> Result<(), sqlx::Error> {

@@ -125,15 +125,18 @@ impl Machines {
                 port: 5432,
                 password: PASSWORD.into(),
                 account: Account::of_server().expect("the account of the server"),
-             certificate: None, dedicated_memory: None },
+                certificate: None,
+                dedicated_memory: None,
+            },
             quotas: flynn_postgres::Quotas::for_memory(1 << 30),
-membership: flynn_sirenia::Membership {            service: KIND.to_owned(),
-            singleton,
-            discovery: self.discovery.clone(),
-            instance: instance.clone(),
-            version: "test".to_owned(),
-            linger: Duration::from_secs(60),
-},
+            membership: flynn_sirenia::Membership {
+                service: KIND.to_owned(),
+                singleton,
+                discovery: self.discovery.clone(),
+                instance: instance.clone(),
+                version: "test".to_owned(),
+                linger: Duration::from_secs(60),
+            },
         };
         let listener = TcpListener::bind((ip, 5433)).await.expect("bind the peer's API");
         let stop = CancellationToken::new();

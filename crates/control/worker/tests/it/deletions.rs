@@ -50,7 +50,7 @@ async fn deleting_an_app_deletes_its_objects_and_frees_its_name() {
     }
     let tcp = json!({ "type": "tcp", "service": "app-web" });
     let _: Route = cluster.send(Method::POST, "/apps/app/routes", &tcp).await;
-    cluster.http.send(Method::DELETE, "/apps/app").await.expect("ordered");
+    cluster.http.send(Method::DELETE, "/apps/app?purge=true").await.expect("ordered");
     let event = wait_until("the app is gone", async || cluster.events("app_deletion").await.pop()).await;
     let AppDeletionEvent { app_deletion: Some(deleted), error } = data(&event) else { panic!("no data") };
     assert_eq!((error.as_str(), deleted.app_id.as_str(), &event.object_id), ("", &*app.id, &app.id));
@@ -73,13 +73,30 @@ async fn deleting_an_app_deletes_its_objects_and_frees_its_name() {
 }
 
 #[tokio::test]
+async fn the_files_of_a_deleted_app_stay_until_it_is_purged() {
+    let cluster = Cluster::start().await;
+    let _worker = cluster.worker().await;
+    let app = cluster.app("app", "one-by-one").await;
+    cluster.git_release(&app, "slug").await;
+
+    cluster.http.send(Method::DELETE, "/apps/app").await.expect("ordered");
+    wait_until("the app is gone", async || cluster.events("app_deletion").await.pop()).await;
+    wait_until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
+    assert!(cluster.deleted.lock().unwrap().is_empty());
+
+    cluster.http.send(Method::DELETE, &format!("/deleted/{}", app.id)).await.expect("ordered");
+    let is_deleted = || cluster.deleted.lock().unwrap().iter().any(|file| file == "/slug.json");
+    wait_until("its slug is deleted", async || is_deleted().then_some(())).await;
+}
+
+#[tokio::test]
 async fn a_short_blob_store_outage_fails_no_deletion() {
     let mut cluster = Cluster::start().await;
     let address = format!("127.0.0.1:{}", flynn_test_support::port::reserve());
     cluster.files = format!("http://{address}");
     let _worker = cluster.worker().await;
     cluster.app("app", "one-by-one").await;
-    cluster.http.send(Method::DELETE, "/apps/app").await.expect("ordered");
+    cluster.http.send(Method::DELETE, "/apps/app?purge=true").await.expect("ordered");
     // The blob store is down for a second, as after a power cut. No event may appear meanwhile.
     let first_event = wait_until("an event is written", async || cluster.events("app_deletion").await.pop());
     assert!(tokio::time::timeout(Duration::from_secs(1), first_event).await.is_err());

@@ -1,9 +1,17 @@
 //! Peers with real servers over a real discoverd, on loopback addresses of their own.
 
 mod cluster;
+mod failover;
 mod fence;
 mod provider;
 mod quotas;
 mod rig;
 mod singleton;
 mod writer;
+
+/// The entry point of the peers that the tests in `failover` start.
+#[tokio::test]
+async fn peer() {
+    let Some(job) = flynn_test_appliance::enter_peer().await else { return };
+    failover::run_peer(job).await;
+}

@@ -2,6 +2,7 @@
 
 mod attach;
 mod auth;
+mod backups;
 mod connections;
 mod error;
 mod exec;
@@ -72,6 +73,12 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::PUT, "/storage/volumes/{id}/snapshot", Allow::HOST_CONTROLLERS, volumes::snapshot)
         .route(Method::POST, "/storage/volumes/{id}/pull_snapshot", Allow::HOST_CONTROLLERS, volumes::pull_snapshot)
         .route(Method::GET, "/storage/volumes/{id}/send", Allow::HOST_CONTROLLERS, volumes::send)
+        .route(Method::GET, "/storage/volumes/{id}/files", Allow::HOST_CONTROLLERS, backups::export_volume)
+        .route(Method::PUT, "/storage/volumes/{id}/files", Allow::HOST_CONTROLLERS, backups::import_volume)
+        .route(Method::GET, "/storage/backups", Allow::HOST_CONTROLLERS, backups::room)
+        .route(Method::PUT, "/storage/backups/{id}", Allow::HOST_CONTROLLERS, backups::store)
+        .route(Method::GET, "/storage/backups/{id}", Allow::HOST_CONTROLLERS, backups::read)
+        .route(Method::DELETE, "/storage/backups/{id}", Allow::HOST_CONTROLLERS, backups::delete)
         .route(Method::POST, "/storage/gc", Allow::HOST_CONTROLLERS, volumes::collect_garbage)
         .route(Method::GET, "/sinks", Allow::HOST_CONTROLLERS, sinks::list)
         .route(Method::PUT, "/sinks/{id}", Allow::HOST_CONTROLLERS, sinks::add)

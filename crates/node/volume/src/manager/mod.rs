@@ -1,6 +1,7 @@
 //! [`VolumeManager`]: its shared state, and queries across volumes, layers and root file systems. Each submodule adds
 //! one group of operations.
 
+mod backups;
 mod layers;
 mod locks;
 mod rootfs;
@@ -55,6 +56,7 @@ pub struct VolumeManager {
 
 #[derive(Debug)]
 struct Inner {
+    root: std::path::PathBuf,
     providers: HashMap<String, Arc<dyn Provider>>,
     store: Arc<dyn VolumeStore>,
     volumes: Mutex<HashMap<String, Entry>>,

@@ -41,6 +41,7 @@ impl Inner {
         let rootfs = RootfsTable::open(scratch_dir.clone(), &layers, config.min_free_bytes, events.clone())
             .map_err(VolumeError::io("open scratch space in", &scratch_dir))?;
         let this = Self {
+            root,
             providers: [(DEFAULT_PROVIDER.to_owned(), provider)].into(),
             store,
             volumes: Mutex::default(),

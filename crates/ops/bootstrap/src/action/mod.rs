@@ -10,6 +10,7 @@ mod jobs;
 mod outcome;
 mod resource;
 mod restore;
+mod restore_data;
 mod secret;
 mod wait;
 
@@ -65,6 +66,7 @@ actions! {
     "require-env" => RequireEnv(check::RequireEnv),
     "resource-check" => ResourceCheck(check::ResourceCheck),
     "restore" => Restore(restore::Restore),
+    "restore-data" => RestoreData(restore_data::RestoreData),
     "run-app" => RunApp(jobs::RunApp),
     "scale-app" => ScaleApp(deploy::ScaleApp),
     "sirenia-wait" => SireniaWait(wait::SireniaWait),

@@ -39,7 +39,7 @@ const SCRIPT: &str = r#"
 set -eo pipefail
 gzip --decompress | PGOPTIONS="-c synchronous_commit=off" psql --quiet --output=/dev/null --dbname=postgres
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --single-transaction --dbname="$CONTROLLER" \
-  --set=images="$IMAGES" --file=- <<< "$FORGET"
+  --set=images="$IMAGES" --set=hold_apps="$HOLD_APPS" --file=- <<< "$FORGET"
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --set=images="$IMAGES" --file=- <<< "$FROM_GO"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --command="$APPS"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --file=- <<< "$KEYS"
@@ -82,7 +82,11 @@ impl Restore {
         let job = load_job(
             host,
             &context.output_of("postgres")?,
-            [("CONTROLLER", database), ("IMAGES", self.images.to_string())],
+            [
+                ("CONTROLLER", database),
+                ("IMAGES", self.images.to_string()),
+                ("HOLD_APPS", backup.contents.is_some().to_string()),
+            ],
         );
         let result = run_with_input(host, &job, dump).await.with_context(|| "load the databases".into())?;
         let errors = result.errors();
@@ -113,7 +117,7 @@ fn decrypt_apps(output: &str) -> Result<OldApps> {
     serde_json::from_value(apps).with_context(reading)
 }
 
-fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 2]) -> Job {
+fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 3]) -> Job {
     let image = postgres.artifacts.first();
     let entrypoint = image.and_then(|it| it.manifest.as_ref()?.entrypoint("")).cloned().unwrap_or_default();
     let mut env: BTreeMap<String, String> = entrypoint.env;

@@ -199,8 +199,16 @@ impl Report {
             self.certificates.push(row);
         }
 
-        self.last_backup = records.last_backup;
-        if self.last_backup.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
+        let stored = records.stored_backups.unwrap_or_default();
+        self.last_good_backup = stored.last_good().and_then(|backup| backup.created_at.0);
+        self.last_backup = records.last_backup.max(self.last_good_backup);
+        self.warnings.extend(stored.warnings);
+
+        // The controller knows when a backup at a destination is overdue.
+        let is_scheduled = stored.next_at.is_some();
+        self.backups_stay_on_hosts = is_scheduled && stored.settings.destination.is_none();
+        let is_watched = is_scheduled && stored.settings.destination.is_some();
+        if !is_watched && self.last_backup.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
             self.alert(
                 Topic::NoBackup,
                 "",

@@ -24,6 +24,8 @@ pub(super) struct Records {
     pub(super) certificates: Vec<(CertificateRow, CertificateSource)>,
     /// `None` if the last backup failed.
     pub(super) last_backup: Option<DateTime<Utc>>,
+    /// `None` while the controller is of an earlier version.
+    pub(super) stored_backups: Option<flynn_types::backup::BackupOverview>,
     /// The reason why a job does not run, by the name of its app and its process type.
     pub(super) waiting_jobs: BTreeMap<(String, String), String>,
 }
@@ -46,6 +48,7 @@ impl Records {
         let noted =
             apps.values().find(|app| app.name == "status").and_then(|app| app.meta.get("last-backup")?.parse().ok());
         records.last_backup = backup.and_then(|backup| backup.completed_at?.0).max(noted);
+        records.stored_backups = controller.backups().await.ok()?;
 
         for job in controller.active_jobs().await.ok()?.unwrap_or_default() {
             if matches!(job.state, Some(JobState::Pending | JobState::Blocked))

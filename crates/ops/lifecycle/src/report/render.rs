@@ -27,6 +27,15 @@ impl Display for Report {
             writeln!(f, "{:width$}  {:8}  {}", peer.host, peer.role, or_dash(peer.lag_bytes, " bytes"))?;
         }
         writeln!(f, "\nLast backup: {}", or_dash(self.last_backup.map(|at| at.format("%Y-%m-%d %H:%M")), " UTC"))?;
+        if let Some(at) = self.last_good_backup {
+            writeln!(f, "Last proven backup: {} UTC", at.format("%Y-%m-%d %H:%M"))?;
+        }
+        if self.backups_stay_on_hosts {
+            writeln!(
+                f,
+                "Scheduled backups stay on the hosts, so they do not protect against losing the servers. See flynn help backup."
+            )?;
+        }
         if let Some(until) = self.release_signed_until {
             writeln!(f, "Release signed until: {}", until.date_naive())?;
         }

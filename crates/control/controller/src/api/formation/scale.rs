@@ -163,3 +163,14 @@ pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Rele
     store::formation::delete(change.sql(), app_id, release_id).await?;
     Ok(true)
 }
+
+/// Gives a release the jobs that it had before a deletion or a restore.
+pub(crate) async fn put_back(
+    change: &mut Change,
+    app: &App,
+    release: &Release,
+    processes: Processes,
+    tags: Option<Tags>,
+) -> Result<()> {
+    apply(change, app, release, FormationUpdate { processes: Some(processes), tags }).await.map(drop)
+}

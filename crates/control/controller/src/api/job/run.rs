@@ -117,10 +117,18 @@ pub(super) async fn run(
     })
 }
 
+/// Runs a job for the controller itself. Dropping the guard stops the job.
+pub(crate) async fn run_attached(api: &ApiState, app: &str, new: NewJob) -> Result<(Connection, StopGuard)> {
+    let (job, connection) = plan(api, app, new).await?.start_anywhere(api, AttachMode::Plain).await?;
+    let client = hosts::find(api, &job.host_id).await?.client;
+    let guard = StopGuard { client, id: job.id, tasks: api.tasks.clone(), is_shell: false, disarmed: false };
+    Ok((connection.ok_or_else(|| ApiError::internal("the host has not attached"))?, guard))
+}
+
 /// Runs a job without input for the controller itself, and returns its output.
 pub(in crate::api) async fn run_for_output(api: &ApiState, app: &str, new: NewJob) -> Result<AttachReceiver> {
-    let (_, connection) = plan(api, app, new).await?.start_anywhere(api, AttachMode::Plain).await?;
-    let (mut sender, receiver) = connection.ok_or_else(|| ApiError::internal("the host has not attached"))?;
+    let ((mut sender, receiver), mut guard) = run_attached(api, app, new).await?;
+    guard.disarmed = true;
     let end = Frame::Data { stream: STREAM_STDIN, payload: Vec::new() };
     sender.send(end).await.map_err(|err| ApiError::unavailable(format!("cannot close the job's input: {err}")))?;
     Ok(receiver)
@@ -344,13 +352,13 @@ async fn wait_until_running(receiver: &mut AttachReceiver) -> Result<()> {
 }
 
 /// Stops a job when dropped, unless disarmed: the host's response may be lost, or the client may disconnect.
-pub(super) struct StopGuard {
+pub(crate) struct StopGuard {
     client: Client,
     id: String,
     tasks: TaskTracker,
     /// An interactive shell ignores SIGTERM, but ends when its terminal hangs up.
     is_shell: bool,
-    disarmed: bool,
+    pub(crate) disarmed: bool,
 }
 
 impl Drop for StopGuard {

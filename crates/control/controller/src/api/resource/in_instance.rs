@@ -72,7 +72,9 @@ impl Order {
                 .any(|other| other.provider_id != provider.id && other.env.contains_key("DATABASE_URL"));
         }
         let original = match &options.copy_of {
-            Some(id) => Some(original(sql, caller, provider, id).await?),
+            Some(id) => {
+                Some(original(sql, caller, provider, id, options.backup.is_some() || options.at.is_some()).await?)
+            }
             None => None,
         };
         Ok(Some(Self { engine, options, original, is_url_taken }))
@@ -94,9 +96,15 @@ impl Order {
     }
 }
 
-/// A copy takes data out of the apps that have the original, as a dump does.
-async fn original(sql: &mut PgConnection, caller: &Caller, provider: &Provider, id: &str) -> Result<Resource> {
-    for action in [Action::Run, Action::Reveal] {
+/// A copy takes data out of the apps that have the original, as a dump does. The past also has what was deleted since.
+async fn original(
+    sql: &mut PgConnection,
+    caller: &Caller,
+    provider: &Provider,
+    id: &str,
+    is_past: bool,
+) -> Result<Resource> {
+    for action in [Action::Run, Action::Reveal].into_iter().chain(is_past.then_some(Action::Manage)) {
         caller
             .require_on_resource(sql, action, store::parse_uuid(id)?)
             .await

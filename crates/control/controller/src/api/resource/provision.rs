@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use super::in_instance::Order;
 use super::{AttachOptions, apps, config, emit, store as store_resource};
+use crate::api::deleted;
 use crate::api::platform_guard::PlatformGuard;
 use crate::app_data::attachments;
 use crate::auth::Caller;
@@ -153,6 +154,10 @@ async fn check_quota(change: &mut Change, caller: &Caller, app: Option<&App>, or
 
 /// Succeeds if the resource no longer exists.
 async fn delete_at_provider(provider: &Provider, external_id: &str) -> Result<(), ClientError> {
+    // A resource from a backup of Go Flynn has no server here.
+    if provider.url.starts_with("flynn:") {
+        return Ok(());
+    }
     match client(provider).send(Method::DELETE, &id_query(external_id)).await {
         Err(err) if err.is_not_found() => Ok(()),
         result => result,
@@ -179,21 +184,47 @@ pub(super) async fn deprovision(
     }
     let task_api = api.clone();
     let removed = async move {
-        let tenant = TenantId::parse(&resource.external_id).filter(|_| instances::engine_of(&provider).is_some());
-        if tenant.is_none() {
+        let id = store::parse_uuid(&resource.id)?;
+        let keeper = keeper_of(&task_api, id).await?.filter(|_| instances::is_in_our_server(&provider, &resource));
+        let is_tenant = TenantId::parse(&resource.external_id).is_some() && instances::engine_of(&provider).is_some();
+        if keeper.is_none() && !is_tenant {
             delete_at_provider(&provider, &resource.external_id)
                 .await
                 .map_err(|err| provider_error(&provider, &err))?;
         }
+
         let mut change = task_api.change().await?;
-        if let Some(tenant) = &tenant {
-            store::instance::remove_after(change.sql(), tenant, 0.0).await?;
+        if let Some(app_id) = keeper {
+            deleted::keep_resource(change.sql(), &provider, &resource, app_id, false).await?;
+        } else if is_tenant {
+            delete_data(change.sql(), &provider, &resource).await?;
         }
-        store::resource::delete(change.sql(), store::parse_uuid(&resource.id)?).await?;
+        store::resource::delete(change.sql(), id).await?;
         emit(&mut change, EventType::ResourceDeletion, &resource, &resource.apps);
         change.commit().await?;
         task_api.instances.wake();
+        task_api.deletions_changed.notify_one();
         Ok(resource)
     };
     api.run_to_completion(removed).await.map(Json)
+}
+
+/// Returns the app for which a deleted resource keeps its data.
+async fn keeper_of(api: &ApiState, id: Uuid) -> Result<Option<store::AppUuid>> {
+    let sql = &mut *api.sql().await?;
+    let Some(owner) = store::access::of_resource(sql, id).await?.pop() else { return Ok(None) };
+    let is_purged = owner.app.is_system() || store::app::is_being_deleted(sql, owner.id).await?;
+    Ok((!is_purged).then_some(owner.id))
+}
+
+/// Deletes a resource's data, or has a tenant removed once the transaction commits.
+pub(in crate::api) async fn delete_data(
+    sql: &mut sqlx::PgConnection,
+    provider: &Provider,
+    resource: &Resource,
+) -> Result<()> {
+    match TenantId::parse(&resource.external_id).filter(|_| instances::engine_of(provider).is_some()) {
+        Some(tenant) => store::instance::remove_after(sql, &tenant, 0.0).await,
+        None => delete_at_provider(provider, &resource.external_id).await.map_err(|err| provider_error(provider, &err)),
+    }
 }

@@ -12,6 +12,30 @@ UPDATE scale_requests SET state = 'cancelled', updated_at = now()
 DELETE FROM que_jobs WHERE args->>'ID' IN (
   SELECT deployment_id::text FROM deployments WHERE finished_at IS NULL AND app_id IN (TABLE components));
 UPDATE deployments SET finished_at = now() WHERE finished_at IS NULL AND app_id IN (TABLE components);
+
+-- Apps stay stopped until their volumes and databases are back. A deployment that was under way is abandoned, and its app
+-- gets the counts from before it.
+\if :hold_apps
+INSERT INTO held_formations
+SELECT f.app_id, f.release_id, coalesce(nullif(d.processes, 'null'), f.processes)
+FROM formations f JOIN apps a USING (app_id) LEFT JOIN deployments d ON d.app_id = f.app_id AND d.finished_at IS NULL
+WHERE f.deleted_at IS NULL AND a.deleted_at IS NULL AND jsonb_typeof(f.processes) = 'object'
+  AND (d.deployment_id IS NULL OR f.release_id = a.release_id);
+UPDATE formations SET processes = NULL WHERE deleted_at IS NULL;
+UPDATE scale_requests SET state = 'cancelled' WHERE state = 'pending';
+DELETE FROM que_jobs WHERE job_class = 'deployment';
+UPDATE deployments SET finished_at = now() WHERE finished_at IS NULL;
+\endif
+
+-- The old cluster may still exist, so this one never deletes or continues its backups. Deleted objects have lost their data.
+SELECT to_regclass('deleted_objects') IS NOT NULL AS has_stored_backups \gset
+\if :has_stored_backups
+TRUNCATE stored_backups, archived_logs, archive_failures, early_purges;
+UPDATE backup_settings SET writer = DEFAULT, scheduled_after = now(), expected_since = now();
+DELETE FROM deleted_objects USING resources WHERE id = resource_id AND external_id !~ '^/databases/|-[0-9a-f]{8}/';
+UPDATE deleted_objects SET purge_at = now();
+\endif
+
 DROP TABLE components;
 
 -- Move pushed apps to the new cluster's build and run images.

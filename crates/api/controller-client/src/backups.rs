@@ -1,0 +1,78 @@
+//! Requests that make, list and restore backups.
+
+use std::io;
+
+use bytes::Bytes;
+use flynn_http_client::{ClientError, Download, path_segment, with_query};
+use flynn_types::backup::{
+    AppBackup, BackupOptions, BackupOverview, BackupSettings, SavedVolume, StoredBackup, TimeRange,
+};
+use flynn_types::controller::Volume;
+use futures_util::Stream;
+use http::{HeaderMap, Method};
+
+use crate::Client;
+use crate::client::optional;
+use crate::commands::app_path;
+use crate::instances::COPY_TIMEOUT;
+
+impl Client {
+    /// Returns `None` for an older cluster.
+    pub async fn backups(&self) -> Result<Option<BackupOverview>, ClientError> {
+        optional(self.http.get_json("/backups").await)
+    }
+
+    pub async fn configure_backups(&self, settings: &BackupSettings) -> Result<(), ClientError> {
+        self.http.put_json(Method::PUT, "/backup-settings", settings).await
+    }
+
+    /// Has a backup stored and proven in the background.
+    pub async fn start_backup(&self, options: BackupOptions) -> Result<StoredBackup, ClientError> {
+        self.http.send_json(Method::POST, &with_query("/backups", &options), &()).await
+    }
+
+    /// Streams a new backup. Returns `None` for an older cluster.
+    pub async fn new_archive(&self, options: BackupOptions) -> Result<Option<Download>, ClientError> {
+        let http = self.http.clone().with_stall_limit(COPY_TIMEOUT);
+        optional(http.open(&with_query("/backup-archive", &options), &HeaderMap::new()).await)
+    }
+
+    /// Streams a stored backup, decrypted.
+    pub async fn stored_archive(&self, id: &str) -> Result<Download, ClientError> {
+        self.http.open(&format!("/backups/{}/archive", path_segment(id)), &HeaderMap::new()).await
+    }
+
+    /// Starts the apps that a bootstrap has kept stopped until their data was back.
+    pub async fn start_held_formations(&self) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, "/held-formations").await
+    }
+
+    /// Newest first.
+    pub async fn app_backups(&self, app: &str) -> Result<Vec<AppBackup>, ClientError> {
+        self.http.get_json(&app_path(app, &["backups"])).await
+    }
+
+    /// An older cluster has none.
+    pub async fn restorable_times(&self, app: &str, resource: &str) -> Result<Vec<TimeRange>, ClientError> {
+        optional(self.http.get_json(&app_path(app, &["resources", resource, "restorable-times"])).await)
+            .map(Option::unwrap_or_default)
+    }
+
+    /// Creates a detached volume from a stored backup.
+    pub async fn copy_saved_volume(&self, app: &str, backup: &str, volume: &str) -> Result<Volume, ClientError> {
+        let http = self.http.clone().with_timeout(COPY_TIMEOUT);
+        http.send_json(Method::POST, &app_path(app, &["backups", backup, "volumes", volume, "copy"]), &()).await
+    }
+
+    /// Gives a stopped job a volume with the files of a backup's member. The volume that it had is detached.
+    pub async fn restore_volume(
+        &self,
+        saved: &SavedVolume,
+        files: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<(), ClientError> {
+        let http = self.http.clone().with_stall_limit(COPY_TIMEOUT);
+        let volume: Volume =
+            http.upload_for_json(Method::POST, &with_query("/saved-volumes/copy", saved), files).await?;
+        self.attach_volume(&saved.app_id, &volume.id, saved.number).await.map(drop)
+    }
+}

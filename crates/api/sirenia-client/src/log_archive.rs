@@ -1,0 +1,26 @@
+//! Requests for a primary's log, and for the copies onto which it is replayed.
+
+use std::time::Duration;
+
+use flynn_http_client::{ClientError, Download};
+use flynn_types::backup::LogMark;
+use http::{HeaderMap, Method};
+
+use crate::Client;
+
+/// A base copy starts with a checkpoint.
+const BASE_STALL_TIMEOUT: Duration = Duration::from_secs(1800);
+
+impl Client {
+    pub async fn mark_log(&self) -> Result<LogMark, ClientError> {
+        self.http.send_json(Method::POST, "/archive/mark", &()).await
+    }
+
+    pub async fn read_log(&self, from: u64, to: u64) -> Result<Download, ClientError> {
+        self.http.open(&format!("/archive/log/{from}/{to}"), &HeaderMap::new()).await
+    }
+
+    pub async fn base_copy(&self) -> Result<Download, ClientError> {
+        self.http.clone().with_stall_limit(BASE_STALL_TIMEOUT).open("/archive/base", &HeaderMap::new()).await
+    }
+}

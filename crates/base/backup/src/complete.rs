@@ -1,0 +1,61 @@
+//! The layout of a backup that holds volumes and network rules too, and is written in one pass.
+//!
+//! Its members are [`APPS`], [`PLATFORM`], one for each database in an instance, one for each volume, and [`CONTENTS`].
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+
+use flynn_archive::parts::{self, Event};
+use flynn_archive::{Archive, Member};
+use flynn_types::backup::{Contents, SavedDatabase, SavedVolume};
+
+use crate::cluster::{APPS, DUMPS};
+
+/// The dump of the platform's server. Earlier releases look for another name, so they refuse the whole backup.
+pub const PLATFORM: &str = "platform.sql.gz";
+pub const CONTENTS: &str = "contents.json";
+/// With this variable, our `pg_dumpall` leaves the databases in instances to their own members.
+pub const WITHOUT_INSTANCES: &str = "BACKUP_WITHOUT_INSTANCES";
+
+/// Reads a backup to its end. Fails unless it has all its members as they were written.
+pub fn verify(input: impl Read, mut note: impl FnMut(&str)) -> io::Result<Contents> {
+    let (mut members, mut json) = (BTreeSet::new(), Vec::new());
+    parts::read(input, |event| {
+        match event {
+            Event::Data(CONTENTS, bytes) => json.extend(bytes),
+            Event::Data(..) => {}
+            Event::End(name) => drop(members.insert(name.to_owned())),
+            Event::Note(text) => note(text),
+        }
+        Ok(())
+    })?;
+
+    let contents = if members.contains(CONTENTS) { serde_json::from_slice(&json)? } else { Contents::default() };
+    check_members(&contents, &members)?;
+    Ok(contents)
+}
+
+/// Fails unless `members` are exactly those of the contents.
+pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Result<()> {
+    let mut expected = BTreeSet::from([APPS, PLATFORM, CONTENTS].map(str::to_owned));
+    expected.extend(contents.databases.iter().filter_map(SavedDatabase::member));
+    expected.extend(contents.volumes.iter().map(SavedVolume::member));
+
+    if let Some(name) = expected.difference(members).next() {
+        return Err(io::Error::other(format!("the backup lacks {name}")));
+    }
+    match members.difference(&expected).next() {
+        Some(name) => Err(io::Error::other(format!("only a newer version can restore the backup's {name}"))),
+        None => Ok(()),
+    }
+}
+
+/// Verifies a file. Returns `None` if it has the layout of earlier releases.
+pub fn contents_of(archive: &Archive) -> io::Result<Option<Contents>> {
+    archive.member(PLATFORM).map(|_| verify(archive.whole(), |_| {})).transpose()
+}
+
+/// Returns the dump of the platform's server from a file of either layout.
+pub fn platform_dump(archive: &Archive) -> Option<Member> {
+    archive.member(PLATFORM).or_else(|| archive.member(DUMPS[0].member))
+}

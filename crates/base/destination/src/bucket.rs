@@ -1,0 +1,114 @@
+//! Writes, reads and deletes the encrypted objects of a destination.
+
+use std::io;
+use std::sync::Arc;
+
+use flynn_archive::Key;
+use flynn_types::backup::Destination;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use object_store::buffered::BufWriter;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt as _};
+use tokio::io::AsyncWriteExt as _;
+
+use crate::streams::{self, Chunks};
+use crate::{names, providers};
+
+const MIN_PART_BYTES: u64 = 8 << 20;
+/// Half of what stores allow for one object.
+const PLANNED_PARTS: u64 = 5000;
+const MAX_CONCURRENT_PARTS: usize = 2;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    key: Key,
+}
+
+/// The library's messages already have their causes, and may quote a whole page.
+fn store_error(err: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("the destination failed: {:.500}", err.to_string().replace(char::is_control, " ")))
+}
+
+impl Bucket {
+    /// Sends no request yet.
+    pub fn open(destination: &Destination) -> io::Result<Self> {
+        Ok(Self { store: providers::connect(destination)?, key: destination.key.expose().parse()? })
+    }
+
+    /// Fails unless the credentials allow everything that backups and restores do.
+    pub async fn check(&self) -> io::Result<()> {
+        const NAME: &str = "check";
+        self.write(NAME, streams::from_bytes(NAME), 0).await?;
+        self.read(NAME).await?.try_collect::<Vec<_>>().await?;
+        self.delete(NAME).await?;
+        self.good_backups().await.map(drop)
+    }
+
+    /// An object can have 78 GiB, or twice `expected_bytes` if that is more.
+    pub async fn write(&self, name: &str, plain: Chunks, expected_bytes: u64) -> io::Result<()> {
+        let recipients = self.key.recipients();
+        let mut encrypted = streams::transform(plain, move |input, output| {
+            let mut output = recipients.encrypt(output)?;
+            io::copy(input, &mut output)?;
+            output.finish().map(drop)
+        });
+
+        let part_bytes = MIN_PART_BYTES.max(expected_bytes / PLANNED_PARTS) as usize;
+        let mut upload = BufWriter::with_capacity(self.store.clone(), name.into(), part_bytes)
+            .with_max_concurrency(MAX_CONCURRENT_PARTS);
+        loop {
+            match encrypted.next().await {
+                Some(Ok(chunk)) => upload.put(chunk).await.map_err(store_error)?,
+                Some(Err(err)) => {
+                    let _ = upload.abort().await; // a rule of the bucket removes what is left
+                    return Err(err);
+                }
+                None => return upload.shutdown().await.map_err(store_error),
+            }
+        }
+    }
+
+    /// Fetches range by range, so the reader may pause for as long as it likes.
+    pub async fn read(&self, name: &str) -> io::Result<Chunks> {
+        let (store, path, key) = (self.store.clone(), Path::from(name), self.key.clone());
+        let size = store.head(&path).await.map_err(store_error)?.size;
+        let encrypted = streams::from_task(|output| async move {
+            for start in (0..size).step_by(MIN_PART_BYTES as usize) {
+                let part =
+                    store.get_range(&path, start..size.min(start + MIN_PART_BYTES)).await.map_err(store_error)?;
+                output.0.send(part).await.map_err(io::Error::other)?;
+            }
+            Ok(())
+        });
+        Ok(streams::transform(encrypted, move |input, output| io::copy(&mut key.decrypt(input)?, output).map(drop)))
+    }
+
+    /// Succeeds if there is no such object.
+    pub async fn delete(&self, name: &str) -> io::Result<()> {
+        match self.store.delete(&name.into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            deleted => deleted.map_err(store_error),
+        }
+    }
+
+    async fn good_backups(&self) -> io::Result<Vec<String>> {
+        let objects: Vec<_> = self.store.list(Some(&names::FOLDER.into())).try_collect().await.map_err(store_error)?;
+        Ok(objects
+            .iter()
+            .filter_map(|object| object.location.filename()?.strip_suffix(names::GOOD_SUFFIX))
+            .map(str::to_owned)
+            .collect())
+    }
+
+    /// Returns the id of the newest backup that has passed its proof.
+    pub async fn last_good_backup(&self) -> io::Result<String> {
+        match names::newest(self.good_backups().await?) {
+            Ok(id) => id.ok_or_else(|| io::Error::other("it has no good backup")),
+            Err([one, other]) => Err(io::Error::other(format!(
+                "two clusters have written there side by side: choose {one} or {other} with --backup-id"
+            ))),
+        }
+    }
+}

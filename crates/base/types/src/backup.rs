@@ -1,0 +1,253 @@
+//! The backups that a cluster makes by itself, their contents, and the archived logs of databases.
+
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, Utc};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::database::DatabaseLimits;
+use crate::engine::{ResourceOptions, TenantId};
+use crate::named::named;
+use crate::network::NetworkPolicy;
+use crate::report::Warning;
+use crate::secret::Secret;
+use crate::time::GoTime;
+
+/// An app with the value `false` under this key of its metadata has no volumes in backups.
+pub const BACKUP_VOLUMES_META: &str = "backup.volumes";
+/// Stands for the id of the last good backup.
+pub const LATEST: &str = "latest";
+/// The schedule of a cluster that makes no backups by itself.
+pub const SCHEDULE_OFF: &str = "off";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupSettings {
+    /// Without one, backups stay on the hosts.
+    pub destination: Option<Destination>,
+    /// Five fields as in a crontab, or `off`.
+    pub schedule: String,
+    pub time_zone: String,
+    pub keep_daily: u16,
+    pub keep_weekly: u16,
+    pub keep_monthly: u16,
+}
+
+impl Default for BackupSettings {
+    fn default() -> Self {
+        Self {
+            destination: None,
+            schedule: "0 3 * * *".to_owned(),
+            time_zone: "UTC".to_owned(),
+            keep_daily: 7,
+            keep_weekly: 4,
+            keep_monthly: 6,
+        }
+    }
+}
+
+/// A folder in a bucket. Responses have only its URL, and a request with only the present URL keeps the rest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Destination {
+    /// `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER` or `az://CONTAINER/FOLDER`.
+    pub url: String,
+    /// Credentials, region and endpoint, by the names of the blob store's variables.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub env: Secret<BTreeMap<String, String>>,
+    /// The private key of age with which everything there is encrypted.
+    #[schemars(with = "String")]
+    pub key: Secret,
+}
+
+impl Destination {
+    /// Takes the variables of the URL's kind of store from an environment.
+    pub fn from_vars(url: &str, key: Secret, var: impl Fn(&str) -> Option<String>) -> Self {
+        let names: &[&str] = match url.split(':').next() {
+            Some("gs") => &["GCS_CREDENTIALS", "GCS_ATTACHED_SERVICE_ACCOUNT", "GCS_ENDPOINT"],
+            Some("az") => &["AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_KEY", "AZURE_ENDPOINT"],
+            _ => &[
+                "AWS_ACCESS_KEY_ID",
+                "AWS_SECRET_ACCESS_KEY",
+                "AWS_SESSION_TOKEN",
+                "S3_EC2_ROLE",
+                "S3_REGION",
+                "S3_ENDPOINT",
+            ],
+        };
+        let mut env = BTreeMap::new();
+        for name in names {
+            if let Some(value) = var(name).filter(|value| !value.is_empty()) {
+                env.insert((*name).to_owned(), value.trim().to_owned());
+            }
+        }
+        Self { url: url.trim_end_matches('/').to_owned(), env: Secret::new(env), key }
+    }
+}
+
+named! {
+    BackupState {
+        #[default]
+        Waiting = "waiting",
+        Writing = "writing",
+        /// It is being read back and restored into scratch servers.
+        Proving = "proving",
+        Good = "good",
+        /// It was stored, but has failed its proof. Parts of it may restore.
+        Unproven = "unproven",
+        Failed = "failed",
+        /// The hosts had no room for it.
+        Skipped = "skipped",
+    }
+}
+
+impl BackupState {
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Waiting | Self::Writing | Self::Proving)
+    }
+}
+
+/// A backup that the cluster has made and keeps.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct StoredBackup {
+    pub id: String,
+    pub state: BackupState,
+    pub created_at: GoTime,
+    pub size_bytes: u64,
+    /// The URL of its destination, or the id of its host.
+    pub place: String,
+    pub error: String,
+    pub left_out: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupOverview {
+    pub settings: BackupSettings,
+    pub next_at: Option<GoTime>,
+    /// Newest first.
+    pub backups: Vec<StoredBackup>,
+    pub warnings: Vec<Warning>,
+}
+
+impl BackupOverview {
+    pub fn last_good(&self) -> Option<&StoredBackup> {
+        self.backups.iter().find(|backup| backup.state == BackupState::Good)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BackupOptions {
+    pub without_volumes: bool,
+}
+
+/// The last member of a backup's archive.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contents {
+    /// The size of the compressed dump of the platform's server.
+    pub platform_bytes: u64,
+    /// Includes those in the platform's server, which have no member of their own.
+    pub databases: Vec<SavedDatabase>,
+    pub volumes: Vec<SavedVolume>,
+    pub network: NetworkPolicy,
+    /// Each names an object and the reason.
+    pub left_out: Vec<String>,
+    /// Whether something was left out against the operator's will.
+    pub is_incomplete: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedDatabase {
+    pub resource: String,
+    pub external_id: String,
+    /// The name of one of its apps.
+    pub app: String,
+    /// Its size in the server.
+    pub size_bytes: u64,
+    pub options: ResourceOptions,
+    pub limits: DatabaseLimits,
+}
+
+impl SavedDatabase {
+    /// A name that ends in `.gz` is that of a dump which its own tool does not compress.
+    pub fn member(&self) -> Option<String> {
+        let provider = TenantId::parse(&self.external_id)?.instance.engine.provider;
+        let suffix = if ["postgres", "redis"].contains(&provider) { "" } else { ".gz" };
+        Some(format!("{provider}-{}{suffix}", self.resource))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SavedVolume {
+    pub id: String,
+    pub app_id: String,
+    pub job_type: String,
+    /// The number of its job.
+    pub number: u32,
+    pub path: String,
+    /// The tags that its job needs of a host, as in `disk=ssd,zone=a`.
+    pub host_tags: String,
+}
+
+impl SavedVolume {
+    pub fn member(&self) -> String {
+        format!("volume-{}.gz", self.id)
+    }
+}
+
+/// The part of a stored backup that belongs to one app.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AppBackup {
+    pub id: String,
+    pub state: BackupState,
+    pub created_at: GoTime,
+    /// The ids of the app's present resources that it holds.
+    pub resources: Vec<String>,
+    pub volumes: Vec<SavedVolume>,
+}
+
+/// A database can be restored to any time in such a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TimeRange {
+    pub from: GoTime,
+    pub to: GoTime,
+}
+
+/// The line of JSON before the dump of a PostgreSQL tenant.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DumpHeader {
+    pub settings: Vec<SavedSetting>,
+    /// By table, counted in the dump's own snapshot. Only a backup that will be proven asks for them.
+    pub rows: BTreeMap<String, u64>,
+}
+
+/// The result of `ALTER DATABASE … SET`, or of `ALTER ROLE … [IN DATABASE …] SET`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SavedSetting {
+    pub of_role: bool,
+    pub of_database: bool,
+    pub name: String,
+    pub value: String,
+}
+
+/// The present end of a primary's log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LogMark {
+    /// Names one run of one server. Positions of different origins cannot be compared.
+    pub origin: String,
+    /// The log up to `position` has all commits before this time.
+    pub time: DateTime<Utc>,
+    pub position: u64,
+    /// The start of the file that `position` lies in.
+    pub file_start: u64,
+    /// The start of the oldest file that the server still has.
+    pub oldest: u64,
+}

@@ -1,0 +1,30 @@
+# Replays the binary log of $TENANT_DATABASE onto a base copy up to $TARGET_TIME, and dumps that database.
+set -euo pipefail
+
+mkdir server empty
+mbstream --extract --directory=server
+mariadb-backup --no-defaults --prepare --use-memory=128M --target-dir="$PWD/server" 2>&1 | tail -n 3 >&2
+read -r first_file offset _ <server/mariadb_backup_binlog_info
+chown -R nobody: .
+
+# The app's statements are replayed with all rights, so the server gets neither files nor the data of other apps.
+mariadbd --no-defaults --user=nobody --datadir="$PWD/server" --socket="$PWD/socket" --tmpdir="$PWD" --skip-networking \
+  --secure-file-priv="$PWD/empty" --max-allowed-packet=1G --innodb-flush-log-at-trx-commit=0 >server.log 2>&1 &
+server=$!
+trap 'kill -KILL $server 2>/dev/null || true' EXIT
+
+connection=(--socket="$PWD/socket" --user=manager --skip-ssl)
+sql() { mariadb "${connection[@]}" --sandbox --binary-mode --local-infile=0 --skip-column-names "$@"; }
+until sql -e 'DO 1' 2>/dev/null; do
+  kill -0 $server 2>/dev/null || { tail -n 5 server.log >&2; exit 1; }
+  sleep 0.2
+done
+sql -e "SELECT CONCAT('DROP DATABASE \`', db, '\`;') FROM flynn.tenants WHERE db != '$TENANT_DATABASE'" | sql
+# Views, triggers and routines need their definer, which may be younger than the base copy.
+sql -e "GRANT ALL ON \`$TENANT_DATABASE\`.* TO '$TENANT_USER' IDENTIFIED BY 'unreachable'"
+
+cd log
+ls -v | sed -n "/^${first_file##*/}\$/,\$p" |
+  TZ=UTC xargs mariadb-binlog --no-defaults --verify-binlog-checksum --skip-gtid-strict-mode --database="$TENANT_DATABASE" \
+    --start-position="$offset" --stop-datetime="${TARGET_TIME%.*}" | sql >/dev/null
+mariadb-dump "${connection[@]}" "$TENANT_DATABASE"

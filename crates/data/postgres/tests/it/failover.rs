@@ -1,0 +1,69 @@
+//! PostgreSQL 17 in its image, under the faults that every engine must survive.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use flynn_postgres::{Account, PeerConfig, Quotas, Settings};
+use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Cluster, Engine, PeerJob, scenarios};
+use sqlx::{ConnectOptions as _, PgConnection};
+
+struct Session(PgConnection);
+
+#[async_trait::async_trait]
+impl Engine for Session {
+    const IMAGE: &str = "postgres-17-server";
+    const PORT: u16 = 5432;
+    const HAS_NETWORK: bool = true;
+
+    async fn prepare(cluster: &Cluster<Self>) {
+        let admin = format!("psql postgres://flynn:{ADMIN_PASSWORD}@leader.db.discoverd/postgres");
+        let create = format!("-c \"CREATE USER shop PASSWORD '{APP_PASSWORD}'\" -c 'CREATE DATABASE shop OWNER shop'");
+        cluster.shell(&format!("{admin} {create}")).await.unwrap();
+
+        let url = format!("postgres://shop:{APP_PASSWORD}@leader.db.discoverd");
+        cluster.shell(&format!("psql {url} -c 'CREATE TABLE numbers (n bigint PRIMARY KEY)'")).await.unwrap();
+    }
+
+    async fn connect(ip: IpAddr) -> Option<Self> {
+        let options = crate::rig::connect_options(&ip.to_string(), Self::PORT);
+        options.username("shop").password(APP_PASSWORD).database("shop").connect().await.ok().map(Self)
+    }
+
+    async fn write(&mut self, number: u64, _: bool) -> bool {
+        sqlx::query("INSERT INTO numbers VALUES ($1)").bind(number.cast_signed()).execute(&mut self.0).await.is_ok()
+    }
+
+    async fn read(&mut self) -> Option<BTreeSet<u64>> {
+        let numbers = sqlx::query_scalar("TABLE numbers").fetch_all(&mut self.0).await.ok()?;
+        Some(numbers.into_iter().map(i64::cast_unsigned).collect())
+    }
+}
+
+pub(crate) async fn run_peer(job: PeerJob) {
+    let settings = Settings {
+        volume: "/data".into(),
+        listen: job.ip,
+        port: Session::PORT,
+        password: ADMIN_PASSWORD.into(),
+        account: Account::of_server().unwrap(),
+        certificate: None,
+        dedicated_memory: None,
+    };
+    let config = PeerConfig { settings, quotas: Quotas::from_vars(&|_| None).unwrap(), membership: job.membership };
+    flynn_postgres::run(config, job.listener, job.shutdown).await.unwrap();
+}
+
+#[tokio::test]
+async fn commits_survive_kills() {
+    scenarios::kills::<Session>().await;
+}
+
+#[tokio::test]
+async fn commits_survive_freezes() {
+    scenarios::freezes::<Session>().await;
+}
+
+#[tokio::test]
+async fn partitions_lose_no_promised_write() {
+    scenarios::partitions::<Session>().await;
+}

@@ -1,0 +1,69 @@
+//! Receives a backup of either layout, and loads the platform's databases from it.
+
+use flynn_archive::Archive;
+use flynn_backup::complete::{self, PLATFORM};
+use flynn_backup::restore::{RestoreRequest, Source};
+use flynn_controller_client::Client;
+use flynn_destination::streams::{self, Chunks};
+use flynn_types::backup::Contents;
+use tokio::io::{AsyncBufRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
+use tokio_util::io::StreamReader;
+
+use crate::error::{Result, ResultExt as _, failure};
+use crate::scratch::{Server, Strictness};
+use crate::{Config, report};
+
+/// A verified backup in the complete layout.
+pub(crate) struct SavedArchive {
+    file: Archive,
+    pub(crate) contents: Contents,
+}
+
+impl SavedArchive {
+    pub(crate) fn member(&self, name: &str) -> Result<Chunks> {
+        self.file.member(name).map(streams::from_reader).ok_or_else(|| failure(format!("the backup lacks {name}")))
+    }
+}
+
+pub(crate) async fn receive(
+    config: &Config,
+    order: &RestoreRequest,
+    cluster: &Client,
+    input: impl AsyncBufRead + Unpin,
+) -> Result<(Server, Option<SavedArchive>)> {
+    let mut input = input.take(order.dump);
+    let storing = async {
+        let archive = match &order.source {
+            Source::Dump => return Ok(None),
+            Source::Archive => store(config, &mut input).await,
+            Source::Stored(id) => {
+                let download = cluster.stored_archive(id).await.with_context(|| "fetch the backup".into())?;
+                store(config, StreamReader::new(streams::from_body(download.bytes))).await
+            }
+        };
+        archive.map(Some).with_context(|| "read the backup".into())
+    };
+    let (server, archive) = tokio::try_join!(Server::start(&config.work_dir), storing)?;
+
+    match &archive {
+        Some(archive) => {
+            server.load(StreamReader::new(archive.member(PLATFORM)?), Strictness::Warn).await?;
+            archive.contents.left_out.iter().for_each(|text| report(&format!("Not in the backup: {text}")));
+        }
+        None => server.load(input, Strictness::Warn).await?,
+    }
+    Ok((server, archive))
+}
+
+/// Apps are restored in another order than the archive has, and only after all of it was verified.
+async fn store(config: &Config, mut input: impl AsyncBufRead + Unpin) -> std::io::Result<SavedArchive> {
+    let path = config.work_dir.join("backup.tar");
+    let mut output = BufWriter::with_capacity(1 << 20, tokio::fs::File::create(&path).await?);
+    tokio::io::copy_buf(&mut input, &mut output).await?;
+    output.flush().await?;
+
+    let file = Archive::open(std::fs::File::open(path)?).map_err(std::io::Error::other)?;
+    let whole = file.whole();
+    let contents = tokio::task::spawn_blocking(|| complete::verify(whole, |_| {})).await??;
+    Ok(SavedArchive { file, contents })
+}
