@@ -224,6 +224,32 @@ async function seeTheAppHealthyAgain({ admin }: Story) {
   await admin.waitFor(health(admin, "Healthy"));
 }
 
+async function backUp({ admin }: Story) {
+  await admin.follow("Cluster");
+  await admin.button("Change schedule").click();
+  await admin.field("Schedule").and(admin.page.getByRole("textbox")).fill("0 0 29 2 *");
+  await admin.submit();
+  await admin.button("Back up now").click();
+  await admin.submit();
+  await admin.check("backups", admin.row("Good"));
+
+  await admin.follow("Apps", APP, "Settings", "Databases");
+  await admin.button("Restore postgres").click();
+  await admin.check("restore-database", admin.dialog.getByRole("combobox"));
+  await admin.button("Cancel").click();
+}
+
+async function deleteAndUndelete({ admin }: Story) {
+  await admin.follow("General");
+  await admin.button("Delete app").click();
+  await admin.field(/to confirm/).fill(APP);
+  await admin.submit();
+
+  await admin.check("recently-deleted", admin.button("Undelete"));
+  await admin.button("Undelete").click();
+  await admin.submit();
+}
+
 await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
   deployTheExample,
   leaveWhileItBuilds,
@@ -238,5 +264,7 @@ await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
   lookAtEveryPage,
   inviteAViewerWhoCanChangeNothing,
   visitTheAppWhileLoggedIn,
+  backUp,
+  deleteAndUndelete,
   seeTheAppHealthyAgain,
 ]);

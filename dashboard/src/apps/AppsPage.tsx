@@ -1,4 +1,5 @@
 import { LayoutGrid, Plus, Rocket, SearchX } from "lucide-react";
+import { lazy, Suspense } from "react";
 import { Link } from "react-router";
 
 import { POLL_ONLY, useApi } from "../api/client";
@@ -16,6 +17,9 @@ import { VirtualList } from "../ui/VirtualList";
 import { AppRow } from "./AppRow";
 import { Problems } from "./Problems";
 import "./apps.css";
+
+// Its forms would not fit into the first load.
+const RecentlyDeleted = lazy(async () => ({ default: (await import("./RecentlyDeleted")).RecentlyDeleted }));
 
 export function AppsPage() {
   const apps = useApi("get", "/app-summaries", undefined, POLL_ONLY);
@@ -39,6 +43,9 @@ export function AppsPage() {
       />
       <Problems />
       <Loaded query={apps}>{(all) => <AppList all={all} />}</Loaded>
+      <Suspense>
+        <RecentlyDeleted />
+      </Suspense>
     </>
   );
 }

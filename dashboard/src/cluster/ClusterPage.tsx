@@ -9,6 +9,7 @@ import { PageHeading, Section } from "../ui/Page";
 import { Loaded, NotAllowed } from "../ui/States";
 import { Facts, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
+import { Backups } from "./Backups";
 import { Hosts } from "./Hosts";
 
 export function ClusterPage() {
@@ -68,10 +69,7 @@ function Report({ report }: { report: ClusterReport }) {
         ))}
       </div>
       <Hosts hosts={hosts} />
-      <Section
-        title="Database peers"
-        description="These PostgreSQL servers hold the platform's data and the apps' databases."
-      >
+      <Section title="Database peers" description="These PostgreSQL servers hold the platform's data.">
         <Table
           label="Database peers"
           rows={report.peers}
@@ -85,18 +83,15 @@ function Report({ report }: { report: ClusterReport }) {
           }}
         />
       </Section>
-      <div className="columns even">
-        <Section title="Backups" description="Run this on your computer, and keep the file outside of the cluster.">
-          <CopyBlock label="Backup command" text="flynn cluster backup --file cluster.tar" />
-        </Section>
-        <Section
-          title="Updates"
-          badge={versions.length > 1 && <Badge tone="warning">Versions differ</Badge>}
-          description="Run this on one host to update all hosts. Apps keep running."
-        >
-          <CopyBlock label="Update command" text="flynn-host update" />
-        </Section>
-      </div>
+      <Backups />
+
+      <Section
+        title="Updates"
+        badge={versions.length > 1 && <Badge tone="warning">Versions differ</Badge>}
+        description="Run this on one host to update all hosts. Apps keep running."
+      >
+        <CopyBlock label="Update command" text="flynn-host update" />
+      </Section>
     </>
   );
 }

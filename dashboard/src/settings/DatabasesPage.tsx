@@ -4,6 +4,7 @@ import { Database, Trash2, Unlink } from "lucide-react";
 import { api, bodyOf, ofApp, POLL_SLOWLY, useApi } from "../api/client";
 import type { ResourceAttachment } from "../api/types";
 import { useApp } from "../app/useApp";
+import { RecentlyDeleted } from "../apps/RecentlyDeleted";
 import { flynnApp } from "../text/command";
 import { formatBytes, plural } from "../text/format";
 import { Action } from "../ui/Action";
@@ -14,6 +15,7 @@ import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { AddDatabase } from "./AddDatabase";
 import { databaseName, describeServer, ENGINES, isShared, removeDatabase, whyNotChange } from "./databases";
+import { RestoreDatabase } from "./RestoreDatabase";
 
 function urlVariable({ resource, provider_name, is_main, name }: ResourceAttachment): string {
   const variable =
@@ -22,39 +24,48 @@ function urlVariable({ resource, provider_name, is_main, name }: ResourceAttachm
 }
 
 export function DatabasesPage() {
-  const attachments = useApi("get", "/apps/{app}/attachments", ofApp(useApp()));
+  const app = useApp();
+  const attachments = useApi("get", "/apps/{app}/attachments", ofApp(app));
 
   return (
-    <Section title="Databases" description="The app finds each database in its variables." actions={<AddDatabase />}>
-      <Loaded query={attachments}>
-        {(rows) => (
-          <Table
-            label="Databases"
-            rows={rows}
-            rowKey={(row) => row.resource.id ?? ""}
-            empty={
-              <Empty icon={Database} title="No database">
-                Add PostgreSQL, MySQL or Redis, and the app gets its address in a variable.
-              </Empty>
-            }
-            columns={{
-              Database: (row) => (
-                <span className="inline wrap">
-                  <strong>{databaseName(row)}</strong>
-                  {row.is_main && <Badge>Main</Badge>}
-                  {isShared(row) && <Badge>Shared</Badge>}
-                </span>
-              ),
-              Server: describeServer,
-              Variable: (row) => <code>{urlVariable(row)}</code>,
-              Usage: (row) => (row.provider_name in ENGINES ? <Usage id={row.resource.id ?? ""} /> : "–"),
-              Created: (row) => <Time value={row.resource.created_at} />,
-            }}
-            actions={(row) => <RemoveDatabase attachment={row} />}
-          />
-        )}
-      </Loaded>
-    </Section>
+    <>
+      <Section title="Databases" description="The app finds each database in its variables." actions={<AddDatabase />}>
+        <Loaded query={attachments}>
+          {(rows) => (
+            <Table
+              label="Databases"
+              rows={rows}
+              rowKey={(row) => row.resource.id ?? ""}
+              empty={
+                <Empty icon={Database} title="No database">
+                  Add PostgreSQL, MySQL or Redis, and the app gets its address in a variable.
+                </Empty>
+              }
+              columns={{
+                Database: (row) => (
+                  <span className="inline wrap">
+                    <strong>{databaseName(row)}</strong>
+                    {row.is_main && <Badge>Main</Badge>}
+                    {isShared(row) && <Badge>Shared</Badge>}
+                  </span>
+                ),
+                Server: describeServer,
+                Variable: (row) => <code>{urlVariable(row)}</code>,
+                Usage: (row) => (row.provider_name in ENGINES ? <Usage id={row.resource.id ?? ""} /> : "–"),
+                Created: (row) => <Time value={row.resource.created_at} />,
+              }}
+              actions={(row) => (
+                <>
+                  {row.provider_name in ENGINES && <RestoreDatabase attachment={row} />}
+                  <RemoveDatabase attachment={row} />
+                </>
+              )}
+            />
+          )}
+        </Loaded>
+      </Section>
+      <RecentlyDeleted app={app} />
+    </>
   );
 }
 
@@ -104,7 +115,7 @@ function RemoveDatabase({ attachment }: { attachment: ResourceAttachment }) {
       {...common}
       icon={Trash2}
       title={`Delete ${name}`}
-      description="The app restarts without this database. Then all of its tables and data are deleted for good."
+      description={`The app restarts without this database. All of its data is deleted ${attachment.provider_name in ENGINES ? "after seven days" : "at once"}.`}
       submitLabel="Delete database"
       confirmation={app.name}
       command={() => flynnApp(app, "resource", "remove", attachment.provider_name, id)}

@@ -125,7 +125,7 @@ function Delete({ domains }: { domains: string[] }) {
       variant="danger"
       disabledReason={whyNot(app, "delete")}
       title={`Delete ${app.name}`}
-      description="All jobs stop. You cannot undo this, and you lose:"
+      description="All jobs stop. You can undelete the app for seven days. Then you lose:"
       submitLabel="Delete app"
       isDestructive
       confirmation={app.name}

@@ -17,6 +17,9 @@ interface ServerOptions {
   dedicated?: boolean;
   memory_bytes?: number;
   cache?: boolean;
+  copy_of?: string;
+  backup?: string;
+  at?: string;
 }
 
 export function whyNotChange(app: AppSummary): string | undefined {
