@@ -14,6 +14,7 @@ mod convergence;
 mod crashing;
 mod database_app;
 mod event_recorder;
+mod forward;
 mod image;
 mod jobs;
 mod lines;
@@ -38,6 +39,7 @@ pub use cluster::{cluster, elections, raft_leader, subnets, wait_until_formed, w
 pub use crashing::Dependency;
 pub use database_app::{DatabaseApp, Fault};
 pub use event_recorder::EventRecorder;
+pub use forward::forward_port;
 pub use image::{busybox, busybox_file};
 pub use jobs::{counting_job, shell, with_service, with_volume};
 pub use lines::check_numbered;

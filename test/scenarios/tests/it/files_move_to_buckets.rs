@@ -1,44 +1,16 @@
 //! Operators change where the blob store has its files, as the production guide says, while users deploy.
 
-use std::io;
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use flynn_harness::{ClusterOptions, Host, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
+use flynn_harness::{ClusterOptions, wait_until};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User, forward_port};
 use flynn_test_buckets::{Bucket, CloudProvider};
 
 use crate::users_push_code::{Repository, assert_contains};
 
 /// Timeout until all files are in another backend: they begin to move after a minute.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
-
-/// Makes a server on this machine's loopback interface reachable at a port of a host; 0 is any free one. Ends with the
-/// test's process.
-pub(crate) fn forward_port(host: &Host<'_>, at: u16, port: u16) -> SocketAddr {
-    let ip = host.ip();
-    let listener = host.in_network(|| TcpListener::bind((ip, at))).unwrap().unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            std::thread::spawn(move || relay(&client, &TcpStream::connect((Ipv4Addr::LOCALHOST, port))?));
-        }
-    });
-    address
-}
-
-fn relay(client: &TcpStream, server: &TcpStream) -> io::Result<()> {
-    let copy = |mut from: &TcpStream, mut to: &TcpStream| {
-        let copied = io::copy(&mut from, &mut to);
-        let _ = to.shutdown(Shutdown::Write);
-        copied
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| copy(client, server));
-        copy(server, client)
-    })?;
-    Ok(())
-}
 
 /// Returns the guide's settings for a bucket, plus the endpoint of the test server.
 fn backend_settings(bucket: &Bucket, store: SocketAddr) -> String {

@@ -7,6 +7,7 @@
 mod apis_follow_their_rules;
 mod apps_are_isolated;
 mod apps_are_kept_out;
+mod backups;
 mod backups_are_restored;
 mod bad_input_is_refused;
 mod builds_use_a_proxy;

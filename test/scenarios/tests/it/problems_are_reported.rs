@@ -11,7 +11,7 @@ use crate::users_push_code::{Repository, assert_contains};
 const RECEIVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cases/notification-receivers");
 
 /// Starts the receivers on a host, and adds their channels. They run as long as the result exists.
-fn start_receivers<'a>(host: Host<'a>, shop: &Repository<'_>, topics: &str) -> impl Sized + use<'a> {
+pub(crate) fn start_receivers<'a>(host: Host<'a>, shop: &Repository<'_>, topics: &str) -> impl Sized + use<'a> {
     let ip = host.ip().to_string();
     shop.run(&format!(
         "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=mail \

@@ -94,6 +94,12 @@ fn engines_are_available_and_backed_up(repository: &Repository<'_>) {
     );
     let read = "flynn redis redis-cli GET fish; flynn pg psql -- -c 'SELECT *, version() FROM orders'";
     assert_contains(&repository.run(read), &["eel", "4711", "PostgreSQL 17"]);
+
+    // The earlier client would restore only a part of a current archive, so it has to refuse it.
+    repository
+        .run("flynn backup run; flynn backup download -q --file ../stored.tar; flynn redis redis-cli SET fish cod");
+    repository.run("! ../old-flynn cluster restore -q -y --file ../stored.tar");
+    assert_contains(&repository.run(read), &["cod", "4711"]);
 }
 
 fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use flynn_documents::blocks;
 use flynn_harness::ClusterOptions;
+use flynn_scenarios::forward_port;
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 use flynn_test_buckets::{Bucket, CloudProvider};
 
-use crate::files_move_to_buckets::forward_port;
 use crate::firewalls_allow_deployments::FIREWALL_RULES;
 use crate::users_push_code::{Repository, assert_contains};
 

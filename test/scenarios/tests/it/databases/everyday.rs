@@ -107,7 +107,7 @@ fn a_token_is_bound_by_its_app_and_its_team(platform: &Platform, shop: &Reposito
     let address = platform.cluster.host(0).ip();
     let copy = format!("curl -fsSk --resolve \"*:443:{address}\" -u :$FLYNN_TOKEN --json '{request}' {url}");
     assert_contains(&shop.refused(&as_other(&copy)), &["error: 40"]);
-    shop.run("flynn -a other resource remove -y redis");
+    shop.run("flynn -a other resource remove -y --purge redis");
 }
 
 fn dumps_are_restored(shop: &Repository<'_>) {
@@ -122,7 +122,7 @@ fn dumps_are_restored(shop: &Repository<'_>) {
         assert_eq!(psql(shop, app, "TABLE extensions_work"), "t");
     }
     assert_contains(&shop.run("flynn -a twin env get DATABASE_URL"), &["postgres://"]);
-    shop.run("flynn -a twin delete -y");
+    shop.run("flynn -a twin delete -y --purge");
 }
 
 fn copies_are_made_and_removed(shop: &Repository<'_>) {
@@ -138,7 +138,7 @@ fn copies_are_made_and_removed(shop: &Repository<'_>) {
     assert_contains(&shop.run("flynn -a other pg info"), &["of 70"]);
     assert_contains(&shop.run("flynn -a other scale"), &["web=1"]);
 
-    shop.run("flynn -a other delete -y");
+    shop.run("flynn -a other delete -y --purge");
     wait_for_output(shop, COUNT_INSTANCES, "3");
     wait_for_output(shop, "flynn pg psql -- -Atc 'SELECT count(*) FROM pg_database WHERE length(datname) = 32'", "1");
 }
@@ -147,7 +147,7 @@ fn a_backup_returns_into_the_cluster(platform: &Platform, shop: &Repository<'_>)
     let (domain, address) = (Platform::domain("controller"), platform.cluster.host(0).ip());
     shop.run(&format!("flynn cluster backup -q --file cluster.tar; curl -fsS -u :{KEY} -H 'Host: {domain}' -o api.tar {address}/backup"));
     lose_fish(shop);
-    shop.run("flynn resource remove -y redis");
+    shop.run("flynn resource remove -y --purge redis");
     wait_for_output(shop, COUNT_INSTANCES, "2");
 
     shop.run("flynn cluster restore -q -y --file cluster.tar");

@@ -15,7 +15,7 @@ use crate::users_push_code::Repository;
 const IMAGES: &[&str] = flynn_scenarios::DatabaseApp::IMAGES;
 
 /// Bootstraps a new cluster, or the one of a backup.
-fn cluster(options: ClusterOptions, images: &[&str], backup: Option<&Path>) -> Platform {
+pub(crate) fn cluster(options: ClusterOptions, images: &[&str], backup: Option<&Path>) -> Platform {
     let platform = Platform::hosts_with_engines(options, images).unwrap();
     let mut bootstrap = platform.bootstrap_command().unwrap();
     if let Some(backup) = backup {
@@ -27,12 +27,12 @@ fn cluster(options: ClusterOptions, images: &[&str], backup: Option<&Path>) -> P
     platform
 }
 
-fn psql(shell: &Repository<'_>, app: &str, query: &str) -> String {
+pub(crate) fn psql(shell: &Repository<'_>, app: &str, query: &str) -> String {
     std::fs::write(shell.dir().join("query.sql"), query).unwrap();
     shell.run(&format!("flynn -a {app} pg psql -- -qAt -v ON_ERROR_STOP=1 <query.sql")).trim().to_owned()
 }
 
-fn wait_for_output(shell: &Repository<'_>, line: &str, expected: &str) {
+pub(crate) fn wait_for_output(shell: &Repository<'_>, line: &str, expected: &str) {
     let check = || match shell.attempt(line) {
         (_, output) if output.trim() == expected => Ok(()),
         (_, output) => Err(output),

@@ -28,6 +28,7 @@ fn documents_are_dumped_copied_and_backed_up() {
         shop.run(&format!("{}; {restore}", eval("shop", "db.fish.drop()")));
         assert_eq!(shop.run(&eval("shop", READ)), "cod\n");
     }
+    assert_contains(&shop.run("flynn backup run; flynn backup"), &["good"]);
     shop.run("flynn import -q -n twin -f shop.tar; flynn -a twin resource move mongodb --dedicated");
     assert_eq!(shop.run(&eval("twin", READ)), "cod\n");
 
