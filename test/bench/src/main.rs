@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backups;
 mod blobstore;
 mod chart;
 mod client;
@@ -58,7 +59,7 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, databases, recovery, cold-start,
+    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, databases, backups, recovery, cold-start,
     /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, dashboard, router, or its parts:
     /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
     /// dockerfiles
@@ -78,6 +79,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("install", install::measure),
     ("failover", failover::measure),
     ("databases", databases::measure),
+    ("backups", backups::measure),
     ("recovery", recovery::measure),
     ("cold-start", many_jobs::cold_start),
     ("thousand", many_jobs::thousand),

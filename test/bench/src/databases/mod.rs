@@ -34,7 +34,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             table.bound(&format!("{}: further resource, s", engine.provider), further.median(), 1.0);
         }
     }
-    platform.call(Method::DELETE, "/apps/bench", ().into())?;
+    platform.call(Method::DELETE, "/apps/bench?purge=true", ().into())?;
 
     measure_pauses(&platform, rounds, table)?;
     platform.cluster.down()
