@@ -112,7 +112,17 @@ async fn filter(api: &ApiState, caller: &Caller, parameters: &Parameters) -> Res
         caller.require_on(sql, Action::Read, &owned).await?;
         app_id = Some(owned.id);
     } else if !caller.is_admin() {
-        visible_apps = Some(caller.apps(sql, Action::Read).await?.iter().map(|owned| owned.id).collect());
+        let mut apps = caller.apps(sql, Action::Read).await?;
+
+        // A client that has deleted an app waits for its last event, when no list has the app any more.
+        if let Some(id) = text("object_id").and_then(|id| id.parse().ok()) {
+            match store::access::get(sql, id).await {
+                Ok(owned) if caller.may(Action::Read, &owned) => apps.push(owned),
+                Ok(_) | Err(Error::NotFound) => {}
+                Err(err) => return Err(err),
+            }
+        }
+        visible_apps = Some(apps.iter().map(|owned| owned.id).collect());
     }
 
     let kinds = text("object_types").map(|kinds| kinds.split(',').map(str::to_owned).collect()).unwrap_or_default();
