@@ -89,3 +89,10 @@ pub enum Ready {
     /// When a GET returns 200.
     Http { port: u16, path: String },
 }
+
+impl ClusterOptions {
+    /// One host with an empty disk, for tests of what depends on the share of free space, such as local backups.
+    pub fn with_empty_disk() -> Self {
+        Self { disk_bytes: Some(16 << 30), ..Self::default() }
+    }
+}

@@ -85,11 +85,12 @@ fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe
             Allow::KeyHolders => admitted_if(*has_key && service == "tarreceive"),
             allow => admitted_if(allow.admits(caller)),
         };
-        // These two answer 401 without a key, and 404 for the made-up names. Only the primary answers about usage and
-        // tenants, and only about real ones.
+        // These two answer 401 without a key, and 404 for the made-up names. Only the primary answers about usage,
+        // archives and tenants, and only about real ones.
         let is_exact = |rule: &Rule| {
             !["blobstore", "tarreceive"].contains(&service)
                 && !rule.path.contains("/usage")
+                && !rule.path.contains("/archive/")
                 && !rule.path.starts_with("/tenants")
         };
         for ip in addresses(platform, service) {

@@ -190,7 +190,7 @@ fn it_fills_the_disk(shell: &Repository<'_>, host: Host<'_>) {
 
     shell.run(&psql("careless", "SELECT count(*) FROM things; TRUNCATE things"));
     Report::wait_until_warning_is_gone(host, "takes no writes").unwrap();
-    shell.run(&format!("{insert}; flynn -a careless delete -y"));
+    shell.run(&format!("{insert}; flynn -a careless delete -y --purge"));
 
     Report::wait_for_warning(host, "% full").unwrap();
     shell.run(&format!("rm {file}"));

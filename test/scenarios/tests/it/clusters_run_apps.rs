@@ -124,7 +124,7 @@ fn one_node_is_bootstrapped_and_runs_an_app_from_its_first_release_to_its_end() 
     let more = platform.resources().unwrap().len() - resources_before.len();
     assert!(more >= 2 + 1 + 1 + 1 + 2 * 3, "two files, app, route, formation, three jobs as both know them: {more}");
     assert!(platform.buffered_log(&app).unwrap().contains("serving one"));
-    platform.call(Method::DELETE, &format!("/apps/{}", app.id), Value::Null).unwrap();
+    platform.call(Method::DELETE, &format!("/apps/{}?purge=true", app.id), Value::Null).unwrap();
     platform.wait_until_no_leaks(&resources_before).unwrap();
     node.wait_until_no_leaks(&inventory_before).unwrap();
     assert_eq!(platform.get("shop", "/").unwrap().status, StatusCode::NOT_FOUND);

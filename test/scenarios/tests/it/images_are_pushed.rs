@@ -59,15 +59,15 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, user: &User<'_>) {
     assert_eq!(String::from_utf8_lossy(&members), MEMBERS);
     assert_eq!(flynn(&["create", "image2"]).status, 0);
     assert_eq!(push("image2"), 0);
-    let deleted = flynn(&["-a", "image", "delete", "-y"]);
+    let deleted = flynn(&["-a", "image", "delete", "-y", "--purge"]);
     assert_eq!(deleted.status, 0, "{deleted:?}");
     assert_eq!(push("image2"), 0);
 
     // An image is deleted with its last app, but can be imported from the archive.
-    assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
+    assert_eq!(flynn(&["-a", "image2", "delete", "-y", "--purge"]).status, 0);
     assert_eq!(flynn(&["create", "image2"]).status, 0);
     assert_eq!(push("image2"), 2);
-    assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
+    assert_eq!(flynn(&["-a", "image2", "delete", "-y", "--purge"]).status, 0);
     let imported = flynn(&["import", "-n", "image3", "-f", &saved]);
     assert_eq!(imported.text(), "Imported image3 (added 1 routes, provisioned 0 resources)\n", "{imported:?}");
     platform.wait_for_response("image3", "second", CHANGE_TIMEOUT).unwrap();

@@ -7,7 +7,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/f
 
 #[test]
 fn a_newcomer_deploys_breaks_and_mends_an_app_in_the_browser() {
-    let platform = Platform::hosts(ClusterOptions::default()).unwrap();
+    let platform = Platform::hosts(ClusterOptions::with_empty_disk()).unwrap();
     let printed = platform.bootstrap().unwrap();
     let link = printed.lines().find(|line| line.contains("/invitation#")).expect(&printed);
 

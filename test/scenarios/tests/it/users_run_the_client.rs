@@ -37,7 +37,7 @@ fn expected_output(status: i32, stdout: &str, stderr: &str) -> CommandOutput {
 
 #[test]
 fn users_follow_the_documentation_and_work_with_their_apps() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
+    let platform = Platform::up(ClusterOptions::with_empty_disk()).unwrap();
     let user = User::at(&platform).unwrap();
     let [shop, guide] = ["shop", "guide"].map(|name| platform.cluster.dir().join(name));
     prepare(&platform, &user, &shop);

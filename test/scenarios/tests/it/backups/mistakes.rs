@@ -14,7 +14,7 @@ const MYSQL: &str = "flynn -a shop mysql console -- -Ne";
 
 #[test]
 fn a_dropped_table_comes_back_as_it_was_a_moment_before() {
-    let platform = cluster(ClusterOptions::default(), DatabaseApp::IMAGES, None);
+    let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
     let (user, store) = (User::at(&platform).unwrap(), Store::start());
     let shop = shop(&platform, &user);
     shop.run("flynn create -r '' blog; flynn -a blog resource add postgres; flynn resource add mysql; flynn resource add redis");
@@ -67,7 +67,7 @@ fn a_dropped_table_comes_back_as_it_was_a_moment_before() {
 
 #[test]
 fn a_deleted_app_comes_back_with_its_data() {
-    let platform = cluster(ClusterOptions::default(), DatabaseApp::IMAGES, None);
+    let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
     let user = User::at(&platform).unwrap();
     let shop = shop(&platform, &user);
     shop.run(
@@ -119,7 +119,7 @@ fn a_new_app_keeps_the_name(platform: &Platform, shop: &Repository<'_>) {
 /// An update leaves the databases of apps there.
 #[test]
 fn an_admin_restores_a_database_in_the_platforms_server() {
-    let platform = cluster(ClusterOptions::default(), DatabaseApp::IMAGES, None);
+    let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
     let (user, store) = (User::at(&platform).unwrap(), Store::start());
     let shell = Repository::new(&platform, &user, "shell");
     let older = platform.curl("POST", "/providers/postgres/resources", &serde_json::json!({})).unwrap()["id"].take();
