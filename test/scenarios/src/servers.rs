@@ -77,7 +77,7 @@ impl Servers {
         if let Some(catalogue) = catalogue {
             command.arg("--catalogue").arg(catalogue);
         }
-        command.args(["--version", version]).env("CARGO_TARGET_DIR", target);
+        command.args(["--linux-only", "--version", version]).env("CARGO_TARGET_DIR", target);
         command.arg("--keys").arg(self.platform.cluster.dir().join("keys")).arg("--output").arg(self.dist());
         let output = command.arg("--url").arg(self.dist().join("repository")).output().context("run script/release")?;
         ensure!(output.status.success(), "script/release: {}", String::from_utf8_lossy(&output.stderr));

@@ -1,16 +1,17 @@
 //! The times of a schedule. Pure.
 
-use chrono::{DateTime, SubsecRound as _, Utc};
-use chrono_tz::Tz;
+use chrono::{DateTime, Utc};
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use flynn_types::controller::Schedule;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
 use crate::error::{Result, invalid};
 
 pub(crate) struct Times {
     cron: Cron,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 impl Times {
@@ -22,7 +23,7 @@ impl Times {
             invalid("", format!("{expression:?} is not a schedule of five fields, such as '0 3 * * *': {err}"))
         })?;
 
-        let zone = if time_zone.is_empty() { Ok(Tz::UTC) } else { time_zone.parse() };
+        let zone = if time_zone.is_empty() { Ok(TimeZone::UTC) } else { TimeZone::get(time_zone) };
         let zone = zone.map_err(|_| {
             invalid("", format!("there is no time zone {time_zone:?}: use a name such as Europe/Berlin"))
         })?;
@@ -31,8 +32,8 @@ impl Times {
 
     /// Returns `None` for a date that never comes, such as 30 February.
     pub(crate) fn next_after(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
-        let times = self.cron.iter_after(time.trunc_subsecs(0).with_timezone(&self.zone));
-        times.map(|next| next.to_utc()).find(|next| *next > time)
+        let times = self.cron.iter_after(ZonedDateTime::new(Timestamp::from_second(time.timestamp()).ok()?, self.zone.clone()));
+        times.map_while(|next| DateTime::from_timestamp(next.timestamp().as_second(), 0)).find(|next| *next > time)
     }
 }
 
