@@ -62,7 +62,8 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn is_draining(&self) -> bool {
-        self.draining.is_cancelled()
+        // Asking the token would take a lock that all workers share.
+        self.drain.get().is_some()
     }
 
     pub(crate) fn start_drain(&self, drain: Drain) {

@@ -76,17 +76,19 @@ impl Lease {
             Self::Http1(connection) => {
                 connection.send(head, upload.body(), pool_return).await.map(|response| response.map(BackendBody::Http1))
             }
-            Self::H2c(stream) => {
-                let request = Request::from_parts(head.clone(), upload.body());
-                match stream.0.sender.clone().try_send_request(request).await {
-                    Ok(response) => Ok(response.map(|incoming| BackendBody::Http2 { incoming, _stream: stream })),
-                    Err(mut err) => Err(match err.take_message() {
-                        Some(_) => SendError::Unsent(io::Error::other(err.into_error())),
-                        None => classify_http2_error(err.into_error()),
-                    }),
-                }
-            }
+            Self::H2c(stream) => Box::pin(send_by_http2(stream, head, upload)).await,
         }
+    }
+}
+
+async fn send_by_http2(stream: Stream, head: &Parts, upload: &Rc<Upload>) -> Result<Response<BackendBody>, SendError> {
+    let request = Request::from_parts(head.clone(), upload.body());
+    match stream.0.sender.clone().try_send_request(request).await {
+        Ok(response) => Ok(response.map(|incoming| BackendBody::Http2 { incoming, _stream: stream })),
+        Err(mut err) => Err(match err.take_message() {
+            Some(_) => SendError::Unsent(io::Error::other(err.into_error())),
+            None => classify_http2_error(err.into_error()),
+        }),
     }
 }
 

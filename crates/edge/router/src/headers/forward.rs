@@ -10,6 +10,7 @@ use super::{
 };
 
 const TRAILERS: HeaderName = HeaderName::from_static("trailers");
+const ADDED_HEADERS: usize = 5;
 
 /// The `X-Forwarded-*` values of a client, computed once per connection.
 #[derive(Clone, Debug)]
@@ -50,6 +51,8 @@ pub(crate) fn rewrite_request(
             headers.insert(TE, HeaderValue::from_static("trailers"));
         }
     }
+
+    headers.reserve(ADDED_HEADERS);
     for (name, value) in
         [(X_FORWARDED_FOR, &via.client), (X_FORWARDED_PROTO, &via.proto), (X_FORWARDED_PORT, &via.port)]
     {
@@ -85,14 +88,23 @@ pub(crate) fn rewrite_request(
 
 /// Turns a backend's headers into those that the client gets.
 pub(crate) fn rewrite_response(headers: &mut HeaderMap) {
-    if headers.keys().any(is_hop_by_hop) {
+    if has_only_keep_alive(headers) {
+        headers.remove(CONNECTION);
+    } else if headers.keys().any(is_hop_by_hop) {
         strip_hop_by_hop(headers);
     }
 }
 
+/// Whether the message has no hop-by-hop header but `Connection: keep-alive`, as most responses do.
+fn has_only_keep_alive(headers: &HeaderMap) -> bool {
+    headers.iter().all(|(name, value)| {
+        if name == CONNECTION { value == "keep-alive" } else { !is_hop_by_hop(name) && name.as_str() != "keep-alive" }
+    })
+}
+
 /// One pass over the names is cheaper than a lookup for each of these, which most messages do not have.
 fn is_hop_by_hop(name: &HeaderName) -> bool {
-    [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, TRAILERS].contains(name)
+    matches!(name.as_str(), "connection" | "upgrade" | "te" | "transfer-encoding" | "trailers")
 }
 
 /// Removes hop-by-hop headers. An upgrade keeps them, except for those about framing.

@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, server};
@@ -45,7 +47,8 @@ where
     });
     let service = service_fn(move |request: Request<Incoming>| {
         let context = Rc::clone(&context);
-        async move { Ok::<_, Infallible>(handle_request(&context, request).await) }
+        // hyper moves the future several times, and it has some kilobytes.
+        Box::pin(async move { Ok::<_, Infallible>(handle_request(&context, request).await) })
     });
     let (limits, draining) = (&worker.shared.settings.limits, &worker.shared.draining);
     let result = if let Some(stall_monitor) = stall_monitor {
@@ -64,10 +67,10 @@ where
         };
         tokio::select! {
             result = connection.as_mut() => result,
-            () = stall_monitor.run(&connection_state) => return,
+            () = when_woken(stall_monitor.run(&connection_state)) => return,
             // No request is lost: the client gets two GOAWAYs, and requests sent before the second are served (RFC 9113
             // section 6.8).
-            () = async { tokio::select! { () = draining.cancelled() => {}, () = idle => {} } } => {
+            () = when_woken(async { tokio::select! { () = draining.cancelled() => {}, () = idle => {} } }) => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     result = run_until_force_close(worker, connection) => result,
@@ -83,7 +86,7 @@ where
         let mut connection = pin!(connection);
         tokio::select! {
             result = connection.as_mut() => result,
-            () = worker.shared.wait_until_idle_grace_expires() => {
+            () = when_woken(worker.shared.wait_until_idle_grace_expires()) => {
                 connection.as_mut().graceful_shutdown();
                 run_until_force_close(worker, connection).await
             }
@@ -92,6 +95,11 @@ where
     if let Err(err) = result {
         debug!(%err, "connection of a client ended early");
     }
+}
+
+/// Polls a rare event only when it wakes the task itself. Each poll of a cancellation token takes a lock that all workers share.
+async fn when_woken(event: impl Future<Output = ()>) {
+    FuturesUnordered::from_iter([event]).next().await;
 }
 
 /// Waits until there are no requests and the client was given time to close.

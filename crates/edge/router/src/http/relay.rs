@@ -56,7 +56,7 @@ pub(super) async fn relay(
         context.worker.shared.metrics.client_aborts.large_body.inc();
         Err(Reason::BodyTooLarge)
     } else {
-        attempts.run(head, &mut record).await
+        attempts.run(&mut head, &mut record).await
     };
     let (mut response, address) = match result {
         Ok(result) => result,

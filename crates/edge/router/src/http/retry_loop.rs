@@ -69,7 +69,7 @@ impl RetryLoop<'_> {
     /// Returns the response and the address of the backend that sent it.
     pub(super) async fn run(
         &self,
-        mut head: Parts,
+        head: &mut Parts,
         record: &mut RequestRecord,
     ) -> Result<(Response<BackendBody>, SocketAddr), Reason> {
         let mut tried: Vec<u64> = Vec::new();
@@ -98,7 +98,8 @@ impl RetryLoop<'_> {
             let reused = pooled.is_some();
             let connected = match pooled {
                 Some(lease) => Some(lease),
-                None => self.connect(&backend, tried.len(), only_fresh, record).await,
+                // Rare steps are boxed, so that the future of each request stays small.
+                None => Box::pin(self.connect(&backend, tried.len(), only_fresh, record)).await,
             };
             let Some(lease) = connected else {
                 tried.push(backend.id);
@@ -109,7 +110,7 @@ impl RetryLoop<'_> {
             let attempt =
                 Attempt { method: &head.method, protocol: self.route.protocol, upgrade: self.upgrade, reused, retries };
             let may_abandon = attempt.may_abandon() && !self.upload.is_started();
-            let failure = match self.send(lease, &head, &backend, &tried, may_abandon).await {
+            let failure = match self.send(lease, head, &backend, &tried, may_abandon).await {
                 Ok(response) => {
                     backend.record_success();
                     self.worker.heartbeat.set_activity(Activity::Response);
@@ -216,13 +217,13 @@ impl RetryLoop<'_> {
         let mut response = pin!(lease.send(head, self.upload, pool_return));
         // Nearly all responses arrive before this first timeout, so they need only one timer.
         let first = IDLE_THRESHOLD.min(limits.response_head).min(silence.unwrap_or(IDLE_THRESHOLD));
-        let response = match tokio::time::timeout(first, response.as_mut()).await {
+        let response = match tokio::time::timeout_at(start + first, response.as_mut()).await {
             Ok(response) => response,
             Err(_) => tokio::select! {
                 biased;
                 response = response.as_mut() => response,
-                () = self.wait_until_overdue(start + limits.response_head, limits.response_head) => return Err(AttemptError::Timeout),
-                reason = self.wait_until_hopeless(backend, tried, may_abandon, silence.map(|silence| start + silence)) => return Err(reason),
+                () = Box::pin(self.wait_until_overdue(start + limits.response_head, limits.response_head)) => return Err(AttemptError::Timeout),
+                reason = Box::pin(self.wait_until_hopeless(backend, tried, may_abandon, silence.map(|silence| start + silence))) => return Err(reason),
             },
         };
         match response {

@@ -2,6 +2,7 @@
 
 mod access_log;
 mod acme;
+mod allocations;
 mod backend;
 mod backend_churn;
 mod balance;

@@ -1,5 +1,6 @@
 //! A connection to a backend, and one request on it.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use socket2::SockRef;
@@ -28,6 +29,12 @@ use crate::backend::{SendError, UploadBody, dial};
 
 /// Initial read size in bytes: enough for a head and a small body.
 pub(super) const INITIAL_READ_SIZE: usize = 16 * 1024;
+/// Reads of up to this many bytes are copied, so that they do not hold on to a whole buffer.
+const MAX_COPIED_READ: usize = 2048;
+
+thread_local! {
+    static READ_BUFFER: RefCell<BytesMut> = RefCell::default();
+}
 
 /// An idle connection.
 pub(crate) struct Connection(pub(super) TcpStream);
@@ -132,9 +139,16 @@ pub(super) fn poll_read_bytes<S: AsyncRead + Unpin>(
     read_size: usize,
 ) -> Poll<io::Result<Bytes>> {
     ready!(socket(stream).poll_read_ready(cx))?;
-    let mut piece = BytesMut::with_capacity(read_size);
-    ready!(tokio_util::io::poll_read_buf(Pin::new(stream), cx, &mut piece))?;
-    Poll::Ready(Ok(piece.freeze()))
+    READ_BUFFER.with_borrow_mut(|buffer| {
+        // The last buffer is still in the processor's cache, but is free only if its bytes were sent.
+        buffer.clear();
+        if !buffer.try_reclaim(read_size) {
+            *buffer = BytesMut::with_capacity(read_size);
+        }
+
+        let count = ready!(tokio_util::io::poll_read_buf(Pin::new(stream), cx, &mut buffer.limit(read_size)))?;
+        Poll::Ready(Ok(if count <= MAX_COPIED_READ { Bytes::copy_from_slice(buffer) } else { buffer.split().freeze() }))
+    })
 }
 
 /// Sends the rest of a request whose response has started. The client may be slow or disconnect; the backend sees a
