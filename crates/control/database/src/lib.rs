@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod encryption;
+mod leader;
 mod liveness;
 mod migrate;
 mod options;

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::leader::Leader;
+
 const MAX_CONNECTIONS: u32 = 20;
 /// Timeout for getting a connection, including retries during a failover.
 const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -22,10 +24,11 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(4);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new connection waits for its server to accept writes, and how often it asks.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(1);
-const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// Idle connections are closed early, because each is a server process with its own memory. The pool uses them in
-/// rotation, so as many stay open as there are requests within this time.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Longer than the pauses of background tasks, because each new connection costs the server a process and a login.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(70);
+/// How often half of the idle connections are closed.
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait at startup for a writable database.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -56,7 +59,10 @@ pub fn pool_with(
     ]);
     let log = Arc::new(ReadOnlyLog::default());
     let connect_log = Arc::clone(&log);
-    PgPoolOptions::new()
+    let leader = Leader::of(&options);
+    let connect_leader = Arc::clone(&leader);
+
+    let pool = PgPoolOptions::new()
         .max_connections(MAX_CONNECTIONS)
         .acquire_timeout(ACQUIRE_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
@@ -65,25 +71,45 @@ pub fn pool_with(
         .test_before_acquire(false)
         .after_connect(move |connection, _| {
             let log = Arc::clone(&connect_log);
+            let leader = Arc::clone(&connect_leader);
             Box::pin(async move {
-                let result = wait_for_promotion(connection).await;
+                let (result, ()) = tokio::join!(wait_for_promotion(connection), leader.look_up());
                 log.record(&result);
                 result
             })
         })
         .before_acquire(move |connection, meta| {
             let usable = usable(meta.age);
+            let leader = Arc::clone(&leader);
             let log = Arc::clone(&log);
             // `Ok(false)` replaces a failed connection without making the pool log an error.
             Box::pin(async move {
                 Ok(usable && {
-                    let result = check(connection).await;
+                    let result = tokio::select! {
+                        result = check(connection) => result,
+                        () = leader.wait_until_moved(Instant::now() - meta.age) => return Ok(false),
+                    };
                     log.record(&result);
                     result.is_ok()
                 })
             })
         })
-        .connect_lazy_with(options)
+        .connect_lazy_with(options);
+
+    tokio::spawn(trim(pool.clone()));
+    pool
+}
+
+/// Shrinks the pool after a burst, until it is closed. Each connection is a server process with its own memory, and none of
+/// them would reach the idle timeout, because the pool uses them in rotation.
+async fn trim(pool: PgPool) {
+    while pool.close_event().do_until(tokio::time::sleep(TRIM_INTERVAL)).await.is_ok() {
+        for _ in 0..pool.num_idle() / 2 {
+            if let Some(connection) = pool.try_acquire() {
+                let _ = connection.close().await; // it is dropped in any case
+            }
+        }
+    }
 }
 
 /// Logs once when the database stops accepting writes, and once when it recovers.
@@ -106,7 +132,7 @@ impl ReadOnlyLog {
 
 /// Returns a connection. During a failover, waits until the new primary accepts writes.
 pub async fn acquire(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-    retry_during_failover(|| pool.acquire()).await
+    retry_during_failover(pool, || pool.acquire()).await
 }
 
 /// Like [`acquire`], and starts a transaction.
@@ -116,7 +142,7 @@ pub async fn begin(pool: &PgPool) -> Result<Transaction<'static, Postgres>, sqlx
 
 /// Like [`begin`], with a custom statement that can set the isolation level.
 pub async fn begin_with(pool: &PgPool, statement: &'static str) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-    retry_during_failover(|| pool.begin_with(statement)).await
+    retry_during_failover(pool, || pool.begin_with(statement)).await
 }
 
 /// Listens to channels on a separate connection, so that the pool does not lose one permanently. It does not reconnect
@@ -130,14 +156,25 @@ pub async fn listen(pool: &PgPool, channels: &[&str]) -> Result<PgListener, sqlx
     Ok(listener)
 }
 
-async fn retry_during_failover<T, F>(connect: impl FnMut() -> F) -> Result<T, sqlx::Error>
+async fn retry_during_failover<T, F>(pool: &PgPool, connect: impl Fn() -> F) -> Result<T, sqlx::Error>
 where
     F: Future<Output = Result<T, sqlx::Error>>,
 {
     let cancel = CancellationToken::new(); // the caller drops this future instead
-    let backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
+    let backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
     let is_transient = |err: &sqlx::Error| matches!(err, sqlx::Error::PoolTimedOut | sqlx::Error::Io(_));
-    flynn_tasks::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, is_transient, connect).await
+
+    let leader = Leader::of(&pool.connect_options());
+    let attempt = || async {
+        loop {
+            tokio::select! {
+                biased;
+                connected = connect() => return connected,
+                () = leader.wait_until_moved(Instant::now()) => {}
+            }
+        }
+    };
+    flynn_tasks::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, is_transient, attempt).await
 }
 
 /// Waits up to five minutes until the database takes writes.

@@ -78,7 +78,8 @@ const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("wal_receiver_status_interval", "10s"),
     ("wal_receiver_timeout", "30s"),
     ("wal_sender_timeout", "30s"),
-    ("wal_retrieve_retry_interval", "1s"),
+    // After a promotion, writes wait until the next sync streams again.
+    ("wal_retrieve_retry_interval", "200ms"),
     ("recovery_target_timeline", "latest"),
     ("log_destination", "stderr"),
     ("logging_collector", "off"),

@@ -15,8 +15,6 @@ use crate::lsn::WalPosition;
 use crate::setup;
 use crate::sql::{Sql, SqlError};
 
-/// How often to check the downstream's position. Writes wait meanwhile.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(15);
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long to retry until a probe commit blocks, which proves that the fence holds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,10 +36,13 @@ impl Postgres {
         let mut sql = self.sql().await?;
         // Record the generation first, so that all later writes belong to it.
         sql.record_generation(cluster.generation, initial.offset).await?;
-        setup::create_roles(&mut sql, self.settings.password.current.expose()).await?;
+
+        // Writes wait for these steps, so they run at the same time.
+        let roles = async { Ok(setup::create_roles(&mut sql, self.settings.password.current.expose()).await?) };
+        let template = async { Ok(setup::prepare_template(&mut self.sql_in("template1").await?).await?) };
+        tokio::try_join!(self.ensure_downstream_slot(config), roles, template)?;
         sql.close().await;
-        setup::prepare_template(&mut self.sql_in("template1").await?).await?;
-        self.ensure_downstream_slot(config).await?;
+
         let writable = state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
         self.run_as(state, &Mode::Primary { ack_policy, writable }).await?;
         info!(generation = cluster.generation, "leading");
@@ -140,7 +141,7 @@ impl Postgres {
              AND flush_lsn >= '{target}')"
         );
         while !sql.query_bool(&reached).await? {
-            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         sql.close().await;
         Ok(())

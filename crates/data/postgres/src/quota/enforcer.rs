@@ -27,6 +27,8 @@ use crate::{Postgres, PostgresError};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Between two passes on a server where neither changes much.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The same on a server that has only the platform's own databases, to which no limit applies.
+const PLATFORM_IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const NOTABLE_BYTES: u64 = 8 << 20;
 const NOTABLE_PROCESSES: usize = 10;
 /// The owners are read again after this time, or sooner if a role has none.
@@ -55,6 +57,7 @@ struct State {
     owners_read_at: Option<Instant>,
     /// By address.
     standby_disks: BTreeMap<String, Disk>,
+    has_only_platform: bool,
 }
 
 impl Enforcer {
@@ -77,7 +80,8 @@ impl Enforcer {
 
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                if started_at.elapsed() >= IDLE_INTERVAL
+                let has_only_platform = self.state.lock().await.has_only_platform;
+                if started_at.elapsed() >= if has_only_platform { PLATFORM_IDLE_INTERVAL } else { IDLE_INTERVAL }
                     || self.free_bytes().abs_diff(free_bytes) >= NOTABLE_BYTES
                     || self.memory.process_count().abs_diff(processes) >= NOTABLE_PROCESSES
                 {
@@ -120,6 +124,7 @@ impl Enforcer {
         let connection_budget = self.quotas.connection_budget(max_connections);
         let apps =
             tenants.iter().filter(|tenant| state.owners.get(&tenant.role).is_none_or(|owner| !owner.is_platform));
+        state.has_only_platform = !tenants.is_empty() && apps.clone().next().is_none();
         let server = Server {
             disk,
             connection_budget,
