@@ -79,10 +79,10 @@ pub(crate) async fn of_service(sql: &mut PgConnection, service: &str) -> Result<
     let rows = sqlx::query(
         "SELECT a.* FROM (
            SELECT 1 AS rank, 'controller/apps/' || app_id AS parent_ref FROM releases WHERE deleted_at IS NULL
-             AND jsonb_path_exists(processes, '$.*.ports[*] ? (@.service.name == $s)', jsonb_build_object('s', $1::text))
+             AND jsonb_path_query_array(processes, '$.*.ports[*].service.name') ? $1
            UNION SELECT 2, parent_ref FROM http_routes WHERE service = $1 AND deleted_at IS NULL
            UNION SELECT 2, parent_ref FROM tcp_routes WHERE service = $1 AND deleted_at IS NULL
-         ) claims JOIN apps a ON parent_ref = 'controller/apps/' || a.app_id WHERE a.deleted_at IS NULL
+         ) claims JOIN apps a ON parent_ref = 'controller/apps/' || a.app_id::text WHERE a.deleted_at IS NULL
          ORDER BY rank FETCH FIRST 1 ROW WITH TIES",
     );
     Ok(all(&rows.bind(service).fetch_all(sql).await?, owned)?)

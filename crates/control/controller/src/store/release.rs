@@ -63,8 +63,8 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Release>> {
 /// Returns an app's own releases, and those that it has a formation for.
 pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<WithAuthor<Release>>> {
     let rows = sqlx::query(select!(
-        "deleted_at IS NULL AND (app_id = $1 OR release_id IN
-            (SELECT release_id FROM formations f WHERE f.app_id = $1 AND f.deleted_at IS NULL))
+        "deleted_at IS NULL AND release_id IN (SELECT release_id FROM releases WHERE app_id = $1 AND deleted_at IS NULL
+           UNION SELECT release_id FROM formations WHERE app_id = $1 AND deleted_at IS NULL)
          ORDER BY created_at DESC, release_id"
     ));
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, |row| super::with_author(row, release(row)?))?)
@@ -150,4 +150,20 @@ pub(crate) async fn service_owners(sql: &mut PgConnection) -> sqlx::Result<BTree
     let owners =
         owners.fetch_all(sql).await?.into_iter().filter(|(service, _)| !Catalogue::own().reserves_service(service));
     Ok(owners.map(|(service, apps)| (service, apps.into_iter().collect())).collect())
+}
+
+/// Returns one entry of [`service_owners`], in the order of the names.
+pub(crate) async fn owners_of_service(sql: &mut PgConnection, service: &str) -> sqlx::Result<Vec<String>> {
+    if service.is_empty() || Catalogue::own().reserves_service(service) {
+        return Ok(Vec::new());
+    }
+    let owners = sqlx::query_scalar(
+        "WITH declaring AS (SELECT app_id, release_id, deleted_at FROM releases
+           WHERE jsonb_path_query_array(processes, '$.*.ports[*].service.name') ? $1)
+         SELECT name::text FROM apps WHERE deleted_at IS NULL
+           AND (app_id = ANY(ARRAY(SELECT app_id FROM declaring WHERE deleted_at IS NULL))
+             OR release_id = ANY(ARRAY(SELECT release_id FROM declaring)))
+         ORDER BY 1",
+    );
+    owners.bind(service).fetch_all(sql).await
 }

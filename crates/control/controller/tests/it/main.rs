@@ -22,3 +22,4 @@ mod people;
 mod releases;
 mod resources;
 mod routes;
+mod rows_read;

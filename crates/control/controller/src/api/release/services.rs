@@ -28,11 +28,9 @@ pub(super) async fn check(sql: &mut PgConnection, app: &App, services: &BTreeMap
         return Ok(());
     }
     sqlx::query("SELECT pg_advisory_xact_lock(hashtext('flynn'), hashtext('services'))").execute(&mut *sql).await?;
-    let all_owners = store::release::service_owners(sql).await?;
     for (service, kind) in services {
-        if let Some(owner) =
-            all_owners.get(*service).filter(|owners| !owners.contains(&app.name)).and_then(|it| it.first())
-        {
+        let owners = store::release::owners_of_service(sql, service).await?;
+        if let Some(owner) = owners.first().filter(|_| !owners.contains(&app.name)) {
             let reason = format!("names the service {service}, which belongs to the app {owner}: choose another name");
             return Err(invalid(&format!("processes.{kind}.ports"), reason));
         }
