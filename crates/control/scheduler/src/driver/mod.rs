@@ -12,7 +12,7 @@ mod effects;
 mod hosts;
 mod routers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flynn_types::discoverd::Instance;
@@ -248,7 +248,12 @@ impl Driver {
 
     fn watch_services(&mut self) {
         let world = &self.world;
-        self.services.retain(|name, _| world.services().any(|desired| desired == name));
+        if world.services().eq(self.services.keys()) {
+            return;
+        }
+
+        let desired: BTreeSet<_> = world.services().collect();
+        self.services.retain(|name, _| desired.contains(name.as_str()));
         for name in world.services() {
             if !self.services.contains_key(name) {
                 let watch = discovery::watch_service(&self.inbox, &self.config.discoverd, name);

@@ -25,12 +25,15 @@ impl<'a> Draft<'a> {
         let world = self.world;
         let mut order: Vec<_> = world.dirty.formations.iter().copied().collect();
         if order.len() > 1 {
-            let routed = world.routing.routed_services();
             order.sort_by_cached_key(|index| {
                 let formation = &world.formations[*index];
                 let is_system = formation.spec.as_ref().is_some_and(|spec| spec.app.is_system());
                 let has_route = || {
-                    formation.types.iter().filter_map(|kind| kind.service.as_deref()).any(|name| routed.contains(name))
+                    formation
+                        .types
+                        .iter()
+                        .filter_map(|kind| kind.service.as_deref())
+                        .any(|name| world.routing.is_routed(name))
                 };
                 (!is_system, !has_route())
             });

@@ -48,7 +48,7 @@ impl Draft<'_> {
             let state = &world.hosts[host];
             let why = match state.omni_unschedulable_reason() {
                 Some(why) => Some(why),
-                None => (state.size().memory < kind.requests.memory).then_some("has too little memory"),
+                None => (!state.has_memory_for(kind.requests.memory)).then_some("has too little memory"),
             };
             match why {
                 Some(why) => self.wait(&candidate, Reason::OmniHost { host: state.id.to_string(), why: why.into() }),

@@ -82,7 +82,7 @@ impl Placer {
         for (_, index) in &self.order {
             let slot = &self.slots[index.position()];
             let host = &world.hosts[*index];
-            if !host.has_tags(&kind.tags) || host.size().memory < kind.requests.memory || slot.is_full() {
+            if !host.has_tags(&kind.tags) || !host.has_memory_for(kind.requests.memory) || slot.is_full() {
                 continue;
             }
             let failures = avoid.iter().filter(|id| **id == host.id).count()
@@ -176,7 +176,7 @@ impl Draft<'_> {
             return Reason::NoTag(tags.join(" and "));
         }
         let largest = hosts.iter().rev().max_by_key(|host| host.size().memory).expect("there are hosts");
-        if largest.size().memory < kind.requests.memory {
+        if !largest.has_memory_for(kind.requests.memory) {
             let (needed, largest, host) = (kind.requests.memory, largest.size().memory, largest.id.to_string());
             return Reason::Memory { needed, largest, host };
         }
@@ -200,7 +200,7 @@ impl World {
     pub(crate) fn hosts_for_one_off_job(&self, memory: i64, now: Time) -> Vec<HostId> {
         let placer = Placer::new(self, now);
         let mut hosts: Vec<_> = placer.order.iter().map(|(_, host)| *host).collect();
-        hosts.retain(|host| !placer.is_full(*host) && self.hosts[*host].size().memory >= memory);
+        hosts.retain(|host| !placer.is_full(*host) && self.hosts[*host].has_memory_for(memory));
         hosts.sort_by_key(|host| placer.slots[host.position()].cooling);
         hosts.into_iter().map(|host| self.hosts[host].id.clone()).collect()
     }

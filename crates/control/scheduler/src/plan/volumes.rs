@@ -184,7 +184,7 @@ impl<'a> Draft<'a> {
         if let Some((key, value)) = kind.tags.iter().find(|(key, value)| host.tags.get(key) != Some(value)) {
             return Some(format!("has no tag {key}={value}"));
         }
-        if host.size().memory < kind.requests.memory {
+        if !host.has_memory_for(kind.requests.memory) {
             return Some("has too little memory".into());
         }
         host.omni_unschedulable_reason().map(str::to_owned)

@@ -464,3 +464,14 @@ fn a_job_with_several_volumes_goes_where_most_of_its_data_is() {
     assert_eq!(volumes(&cluster, "pg", "r1"), before);
     cluster.check();
 }
+
+#[test]
+fn a_server_of_one_gigabyte_runs_jobs_with_the_default_limit() {
+    let mut cluster = Cluster::new(1);
+    cluster.host("host1").capacity.memory = 960 << 20;
+    cluster.run(Duration::from_secs(31));
+
+    cluster.put(formation("a", "r1", &[("web", 1)]));
+    cluster.settle();
+    assert_eq!(cluster.spread("a", "r1", "web"), [("host1".into(), 1)]);
+}

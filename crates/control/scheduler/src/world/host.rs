@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use flynn_types::host::SinkInfo;
 use flynn_types::id::HostId;
+use flynn_types::resource::ResourceType;
 
 use super::formation::ResourceAmounts;
 use super::job::JobIndex;
@@ -152,6 +153,11 @@ impl Host {
 
     pub(crate) fn size(&self) -> ResourceAmounts {
         self.capacity.filter(|size| size.memory > 0 && size.cpu > 0).unwrap_or(DEFAULT_CAPACITY)
+    }
+
+    /// Every host takes jobs with the default request, which nobody has chosen. A server of 1 GB reports a little less.
+    pub(crate) fn has_memory_for(&self, request: i64) -> bool {
+        request <= self.size().memory || Some(request) == ResourceType::Memory.default_limit()
     }
 
     /// Returns the load with `requested`, in thousandths of the capacity.

@@ -1,6 +1,6 @@
 //! Tracks which jobs are registered in discovery and receive traffic from routers.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use flynn_types::id::JobUuid;
@@ -25,6 +25,8 @@ pub(crate) struct Routing {
 struct Router {
     /// Service by route.
     routes: HashMap<String, String>,
+    /// The number of routes to each service that has one.
+    route_counts: HashMap<String, usize>,
     /// Jobs it sends requests to, and whether it still does.
     backends: HashMap<JobUuid, Backend>,
 }
@@ -33,6 +35,21 @@ struct Router {
 enum Backend {
     Up,
     Down,
+}
+
+impl Router {
+    fn set_route(&mut self, id: &str, service: &str) {
+        self.remove_route(id);
+        self.routes.insert(id.to_owned(), service.to_owned());
+        *self.route_counts.entry(service.to_owned()).or_default() += 1;
+    }
+
+    fn remove_route(&mut self, id: &str) {
+        let Some(service) = self.routes.remove(id) else { return };
+        if let Some(count @ 2..) = self.route_counts.remove(&service) {
+            self.route_counts.insert(service, count - 1);
+        }
+    }
 }
 
 impl Routing {
@@ -77,10 +94,8 @@ impl Routing {
         if let Some(route) = &event.route {
             match event.event {
                 // Routers announce the backends only of such routes.
-                StreamEventKind::Set if route.drain_backends => {
-                    drop(router.routes.insert(route.id.clone(), route.service.clone()))
-                }
-                StreamEventKind::Set | StreamEventKind::Remove => drop(router.routes.remove(&route.id)),
+                StreamEventKind::Set if route.drain_backends => router.set_route(&route.id, &route.service),
+                StreamEventKind::Set | StreamEventKind::Remove => router.remove_route(&route.id),
                 StreamEventKind::BackendUp | StreamEventKind::BackendDown | StreamEventKind::BackendDrained => {}
             }
         }
@@ -103,15 +118,15 @@ impl Routing {
     /// the job is not registered.
     pub(crate) fn serves(&self, service: &str, job: JobUuid, now: Time) -> Result<(), Option<Time>> {
         let since = *self.up.get(&job).ok_or(None)?;
-        let mut with_route = self.routers.values().filter(|router| router.routes.values().any(|name| name == service));
+        let mut with_route = self.routers.values().filter(|router| router.route_counts.contains_key(service));
         let all_up = with_route.all(|router| router.backends.get(&job) == Some(&Backend::Up));
         let limit = since + ROUTER_TIMEOUT;
         if all_up || now >= limit { Ok(()) } else { Err(Some(limit)) }
     }
 
-    /// Services that routes lead to.
-    pub(crate) fn routed_services(&self) -> HashSet<&str> {
-        self.routers.values().flat_map(|router| router.routes.values()).map(String::as_str).collect()
+    /// Whether a route leads to the service.
+    pub(crate) fn is_routed(&self, service: &str) -> bool {
+        self.routers.values().any(|router| router.route_counts.contains_key(service))
     }
 
     /// Whether some service has the job.
