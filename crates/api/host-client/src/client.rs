@@ -9,7 +9,7 @@ use flynn_types::host::{
     NetworkConfig, Port, ProviderSpec, PullCoordinate, ResourceCheck, SNAPSHOT_STREAM_MIME, SinkInfo, SnapshotHave,
     VolumeEvent, VolumeInfo, Webhook,
 };
-use flynn_types::log_search::{LogPage, LogQuery};
+use flynn_types::log_search::{LogPage, LogQuery, LogRange};
 use flynn_types::metrics::{SeriesQuery, SeriesSet};
 use flynn_types::router::StreamEvent;
 use futures_util::Stream;
@@ -76,6 +76,11 @@ impl Client {
 
     pub async fn search_log(&self, app_id: &str, query: &LogQuery) -> Result<LogPage, ClientError> {
         self.http.get_json(&with_query(&format!("/host/logs/{}", path_segment(app_id)), query)).await
+    }
+
+    /// Returns the first page of a range of lines.
+    pub async fn log_range(&self, app_id: &str, range: &LogRange) -> Result<LogPage, ClientError> {
+        self.http.get_json(&with_query(&format!("/host/logs/{}/range", path_segment(app_id)), range)).await
     }
 
     /// Accepts and starts a job; its `id` must be set. Returns before it runs.

@@ -60,3 +60,23 @@ pub struct LogLine {
     /// Identifies the line. Cursors sort as text in the order of their lines.
     pub cursor: String,
 }
+
+/// Returns the [`LogLine::cursor`] of a host's line with this Unix time and sequence number.
+pub fn line_cursor(micros: i64, seq: u64, host: &str) -> String {
+    format!("{micros:019}-{seq:010}-{host}")
+}
+
+/// Selects the lines of one host that a follower has missed. Their pages have the oldest line first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogRange {
+    /// The cursor of the first line, or the `next_cursor` of the previous page.
+    pub first: String,
+    /// The cursor of the last line.
+    pub last: String,
+    pub job_id: Option<String>,
+    /// As the log has it. An empty type selects one-off jobs.
+    pub process_type: Option<String>,
+    /// Some of `stdout`, `stderr` and `init`, separated by commas.
+    pub stream_types: Option<String>,
+}

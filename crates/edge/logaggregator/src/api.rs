@@ -69,14 +69,16 @@ async fn log(
 ) -> Result<Response, Failure> {
     let query = Query::parse(&parameters)?;
     let reader = Reader::new(&shared.store, channel, &query);
-    let lines = futures_util::stream::unfold(reader, |mut reader| async {
-        let batch = reader.next().await?;
+    let wants_ranges = parameters.contains_key("ranges");
+
+    let batches = futures_util::stream::unfold(reader, |mut reader| async { Some((reader.next().await?, reader)) });
+    let lines = batches.map(move |batch| {
         let mut lines = Vec::new();
         if let Some(missing) = batch.missing {
-            write_missing(missing, &mut lines);
+            write_missing(&missing, wants_ranges.then(|| query.filter.ranges(&missing)), &mut lines);
         }
         batch.messages.iter().for_each(|message| message.write_json(&mut lines));
-        Some((Ok::<_, Infallible>(Bytes::from(lines)), reader))
+        Ok::<_, Infallible>(Bytes::from(lines))
     });
     let lines = lines.take_until(shared.shutdown.cancelled_owned());
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response())

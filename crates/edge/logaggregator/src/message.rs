@@ -1,9 +1,11 @@
 //! One log message: RFC 5424 as log muxes write it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use chrono::{DateTime, Utc};
 use flynn_types::host::MISSING_OUTPUT;
+use flynn_types::log_search::LogRange;
 use flynn_types::time::GoTime;
 use serde::Serialize;
 
@@ -150,6 +152,7 @@ impl Message {
             stream: self.stream.name(),
             timestamp: self.time(),
             missing: None,
+            ranges: None,
         };
         // Writing plain strings into memory cannot fail.
         let _ = serde_json::to_writer(&mut *out, &json);
@@ -179,10 +182,13 @@ struct JsonMessage<'a> {
     /// Our addition: the number of lines that are missing here.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<u64>,
+    /// Where the hosts have those lines, by host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ranges: Option<BTreeMap<String, LogRange>>,
 }
 
 /// Appends a notice of messages that a reader missed. It is an ordinary message, so that existing clients show it.
-pub(crate) fn write_missing(missing: Gap, out: &mut Vec<u8>) {
+pub(crate) fn write_missing(missing: &Gap, ranges: Option<BTreeMap<String, LogRange>>, out: &mut Vec<u8>) {
     let lines = missing.messages;
     let json = JsonMessage {
         host_id: "",
@@ -193,6 +199,7 @@ pub(crate) fn write_missing(missing: Gap, out: &mut Vec<u8>) {
         stream: Stream::Gap.name(),
         timestamp: GoTime(DateTime::<Utc>::from_timestamp_micros(missing.micros)),
         missing: Some(lines),
+        ranges,
     };
     let _ = serde_json::to_writer(&mut *out, &json);
     out.push(b'\n');

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use flynn_types::error::ApiError;
 use flynn_types::host::logged_process_type;
+use flynn_types::log_search::{LogRange, line_cursor};
 
 use crate::message::{Message, Stream};
-use crate::store::MAX_CHANNEL_MESSAGES;
+use crate::store::{Gap, MAX_CHANNEL_MESSAGES};
 
 /// Which messages, how many of them, and whether to wait for more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,6 +34,23 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
+    /// Returns the request by which each host finds its matching lines of a gap.
+    pub(crate) fn ranges(&self, gap: &Gap) -> BTreeMap<String, LogRange> {
+        let mut ranges = BTreeMap::new();
+        for (host, ends) in &gap.ends {
+            let [first, last] = ends.map(|(micros, seq)| line_cursor(micros, seq, host));
+            let range = LogRange {
+                first,
+                last,
+                job_id: self.job.clone(),
+                process_type: self.process_type.clone(),
+                stream_types: self.streams.as_ref().map(|names| names.join(",")),
+            };
+            ranges.insert(host.clone(), range);
+        }
+        ranges
+    }
+
     pub(crate) fn matches(&self, message: &Message) -> bool {
         if message.is_of_all_processes() {
             return true;

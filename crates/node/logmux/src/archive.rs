@@ -1,8 +1,10 @@
-//! The older files of an app's log, in `archive/APP/`. Only searches read them.
+//! The older files of an app's log, in `archive/APP/`. Searches and followers that fell behind read them.
 //!
 //! A file arrives as it is, and is then compressed in independent gzip members, which `zcat` reads too. An index beside it
 //! has the place and the first time of each member.
 
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -15,8 +17,8 @@ use flynn_durable::AtomicFile;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use crate::applog::LogLocation;
-use crate::message::first_message;
+use crate::applog::{LogLocation, backups_of};
+use crate::message::{MAX_FRAME_LEN, first_message};
 
 pub(crate) const FOLDER: &str = "archive";
 pub(crate) const COMPRESSED: &str = "gz";
@@ -47,6 +49,12 @@ pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     files.sort();
     files
+}
+
+/// Returns the names of all of an app's files but the current one, for [`Blocks::rotated`].
+pub(crate) fn rotated_names(location: &LogLocation) -> io::Result<BTreeSet<OsString>> {
+    let files = [backups_of(&location.log_dir, &location.app)?, files_in(&location.archive())].concat();
+    Ok(files.iter().filter_map(|path| Some(path.with_extension("log").file_name()?.to_owned())).collect())
 }
 
 /// Replaces a file by its compressed form. The original goes last, so a crash loses nothing.
@@ -84,7 +92,7 @@ pub(crate) fn compress(path: &Path, stop: &CancellationToken) -> io::Result<()> 
     fs::remove_file(path)
 }
 
-/// Reads a log file from its end, in blocks of whole lines.
+/// Reads a log file in blocks of whole lines.
 pub(crate) enum Blocks {
     Plain { file: File, end: u64 },
     Compressed { file: File, index: Vec<Block> },
@@ -97,10 +105,44 @@ impl Blocks {
     }
 
     /// Skips the blocks that begin after `until_micros`.
-    pub(crate) fn compressed(path: &Path, until_micros: i64) -> io::Result<Self> {
+    fn compressed(path: &Path, until_micros: i64) -> io::Result<Self> {
         let mut index: Vec<Block> = serde_json::from_slice(&fs::read(path.with_extension(INDEX))?)?;
         index.retain(|block| block.first_micros <= until_micros);
         Ok(Self::Compressed { file: File::open(path.with_extension(COMPRESSED))?, index })
+    }
+
+    /// Opens a rotated file. Looks at the places in the order in which a file moves through them.
+    pub(crate) fn rotated(location: &LogLocation, name: &OsStr, until_micros: i64) -> io::Result<Self> {
+        let archived = location.archive().join(name);
+        Self::plain(&location.log_dir.join(name))
+            .or_else(|_| Self::plain(&archived))
+            .or_else(|_| Self::compressed(&archived, until_micros))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        match self {
+            Self::Plain { end, .. } => end.div_ceil(BLOCK_BYTES) as usize,
+            Self::Compressed { index, .. } => index.len(),
+        }
+    }
+
+    /// Returns a block by its number, which must be below [`Self::count`].
+    pub(crate) fn read(&self, number: usize) -> io::Result<Vec<u8>> {
+        let (file, end) = match self {
+            Self::Plain { file, end } => (file, *end),
+            Self::Compressed { file, index } => return index[number].read(file),
+        };
+
+        let start = number as u64 * BLOCK_BYTES;
+        let mut lines = vec![0; (end - start).min(BLOCK_BYTES + MAX_FRAME_LEN as u64) as usize];
+        file.read_exact_at(&mut lines, start)?;
+
+        // The line that lies on the border of two blocks belongs to the earlier one.
+        lines.truncate(end_of_line(&lines, BLOCK_BYTES as usize));
+        if number > 0 {
+            lines.drain(..end_of_line(&lines, 0));
+        }
+        Ok(lines)
     }
 
     /// Returns the block before the one that was returned last.
@@ -118,13 +160,20 @@ impl Blocks {
                 *end -= lines.len() as u64;
                 Ok(Some(lines))
             }
-            Self::Compressed { file, index } => {
-                let Some(block) = index.pop() else { return Ok(None) };
-                let (mut member, mut lines) = (vec![0; block.len], Vec::new());
-                file.read_exact_at(&mut member, block.offset)?;
-                GzDecoder::new(&member[..]).read_to_end(&mut lines)?;
-                Ok(Some(lines))
-            }
+            Self::Compressed { file, index } => index.pop().map(|block| block.read(file)).transpose(),
         }
     }
+}
+
+impl Block {
+    fn read(&self, file: &File) -> io::Result<Vec<u8>> {
+        let (mut member, mut lines) = (vec![0; self.len], Vec::new());
+        file.read_exact_at(&mut member, self.offset)?;
+        GzDecoder::new(&member[..]).read_to_end(&mut lines)?;
+        Ok(lines)
+    }
+}
+
+fn end_of_line(lines: &[u8], offset: usize) -> usize {
+    lines.iter().skip(offset).position(|byte| *byte == b'\n').map_or(lines.len(), |at| offset + at + 1)
 }

@@ -26,6 +26,7 @@ mod message;
 mod mux;
 mod published;
 mod query;
+mod range;
 mod retention;
 mod search;
 mod sink;

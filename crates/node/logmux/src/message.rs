@@ -168,13 +168,27 @@ impl<'a> Message<'a> {
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     }
 
+    pub(crate) fn stream_name(&self) -> &'static str {
+        match self.stream() {
+            spool::STDOUT => "stdout",
+            spool::STDERR => "stderr",
+            spool::INIT => "init",
+            _ => "unknown",
+        }
+    }
+
+    /// Whether it is the host's notice that some of the job's output is missing.
+    pub(crate) fn is_notice(&self) -> bool {
+        self.message_id == "ID3" && self.text.starts_with(MISSING_OUTPUT.as_bytes())
+    }
+
     /// Returns 1 for stdout, 2 for stderr, 3 for the init log, and otherwise 0. Notices of missing output count as
     /// stderr, so that readers who exclude the init log see them.
     pub(crate) fn stream(&self) -> u8 {
         match self.message_id {
             "ID1" => spool::STDOUT,
             "ID2" => spool::STDERR,
-            "ID3" if self.text.starts_with(MISSING_OUTPUT.as_bytes()) => spool::STDERR,
+            "ID3" if self.is_notice() => spool::STDERR,
             "ID3" => spool::INIT,
             _ => 0,
         }

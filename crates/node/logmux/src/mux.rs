@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use flynn_types::host::{Job, SinkInfo, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::SpoolProgress;
-use flynn_types::log_search::{LogPage, LogQuery};
+use flynn_types::log_search::{LogPage, LogQuery, LogRange};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
@@ -19,11 +19,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::applog::LogLocation;
 use crate::applog::{Rotation, app_key};
 use crate::config::{JobLogInfo, MuxConfig, OpenError, SinkError};
 use crate::follow::Follower;
 use crate::message::Source;
 use crate::query::{History, LogLine, ReadError, StreamOptions};
+use crate::range::read_range;
 use crate::retention;
 use crate::search::{SearchError, search};
 use crate::sink::{SinkStatus, Sinks};
@@ -187,11 +189,24 @@ impl LogMux {
 
     /// Returns one page of an app's lines, newest first.
     pub async fn search(&self, app_id: &str, query: LogQuery) -> Result<LogPage, SearchError> {
+        self.read_page(app_id, move |location| search(location, query)).await
+    }
+
+    /// Returns one page of the lines between two cursors, oldest first.
+    pub async fn range(&self, app_id: &str, range: LogRange) -> Result<LogPage, SearchError> {
+        self.read_page(app_id, move |location| read_range(location, &range)).await
+    }
+
+    async fn read_page(
+        &self,
+        app_id: &str,
+        read: impl FnOnce(&LogLocation) -> Result<LogPage, SearchError> + Send + 'static,
+    ) -> Result<LogPage, SearchError> {
         let location = self.core.writer.location(app_key(app_id));
         let permit = Arc::clone(&self.core.searches).acquire_owned().await;
         let searching = flynn_tasks::blocking(move || {
             let _permit = permit;
-            search(&location, query)
+            read(&location)
         });
         searching.await?
     }

@@ -1,6 +1,5 @@
 //! Searches all files of an app's log, newest line first, without an index of words.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -8,12 +7,12 @@ use std::time::{Duration, Instant};
 use chrono::DateTime;
 use flynn_types::host::logged_process_type;
 use flynn_types::init::spool;
-use flynn_types::log_search::{LogLine, LogPage, LogQuery};
+use flynn_types::log_search::{LogLine, LogPage, LogQuery, line_cursor};
 use flynn_types::time::GoTime;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::applog::{LogLocation, backups_of};
-use crate::archive::{Blocks, files_in};
+use crate::applog::LogLocation;
+use crate::archive::{Blocks, rotated_names};
 use crate::message::{Message, first_message, frames};
 
 /// After this time or this much text, a page ends with a cursor.
@@ -33,19 +32,19 @@ pub enum SearchError {
 }
 
 /// A place in the order of the lines of all hosts.
-#[derive(Debug, Default)]
-struct Cursor {
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Cursor {
     micros: i64,
     seq: u32,
     host: String,
 }
 
 impl Cursor {
-    fn of(message: &Message<'_>) -> Self {
+    pub(crate) fn of(message: &Message<'_>) -> Self {
         Self { micros: message.micros, seq: message.seq, host: message.host.to_owned() }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(3, '-');
         Some(Self {
             micros: parts.next()?.parse().ok()?,
@@ -54,11 +53,11 @@ impl Cursor {
         })
     }
 
-    fn text(&self) -> String {
-        format!("{:019}-{:010}-{}", self.micros, self.seq, self.host)
+    pub(crate) fn text(&self) -> String {
+        line_cursor(self.micros, self.seq.into(), &self.host)
     }
 
-    fn is_after(&self, message: &Message<'_>) -> bool {
+    pub(crate) fn is_after(&self, message: &Message<'_>) -> bool {
         (self.micros, self.seq, self.host.as_str()) > (message.micros, message.seq, message.host)
     }
 }
@@ -108,17 +107,11 @@ impl Search {
     fn scan_files(&mut self, location: &LogLocation) -> io::Result<ControlFlow<End>> {
         let mut flow = self.scan_file(Blocks::plain(&location.log()))?;
 
-        let older = [backups_of(&location.log_dir, &location.app)?, files_in(&location.archive())].concat();
-        let mut names: BTreeSet<_> =
-            older.iter().filter_map(|path| Some(path.with_extension("log").file_name()?.to_owned())).collect();
+        let mut names = rotated_names(location)?;
         while flow.is_continue()
             && let Some(name) = names.pop_last()
         {
-            let archived = location.archive().join(&name);
-            let blocks = Blocks::plain(&location.log_dir.join(&name))
-                .or_else(|_| Blocks::plain(&archived))
-                .or_else(|_| Blocks::compressed(&archived, self.position.micros));
-            flow = self.scan_file(blocks)?;
+            flow = self.scan_file(Blocks::rotated(location, &name, self.position.micros))?;
         }
         Ok(flow)
     }
@@ -180,17 +173,21 @@ impl Search {
 
         self.position = Cursor::of(message);
         self.text_bytes += message.text.len();
-        let (job_id, process_type) = message.job();
-        self.lines.push(LogLine {
-            timestamp: GoTime(DateTime::from_timestamp_micros(message.micros)),
-            host_id: message.host.to_owned(),
-            job_id: job_id.to_owned(),
-            process_type: process_type.to_owned(),
-            stream: if message.stream() == spool::STDERR { "stderr" } else { "stdout" }.to_owned(),
-            msg: String::from_utf8_lossy(message.text).into_owned(),
-            cursor: self.position.text(),
-        });
+        self.lines.push(log_line(message));
         ControlFlow::Continue(())
+    }
+}
+
+pub(crate) fn log_line(message: &Message<'_>) -> LogLine {
+    let (job_id, process_type) = message.job();
+    LogLine {
+        timestamp: GoTime(DateTime::from_timestamp_micros(message.micros)),
+        host_id: message.host.to_owned(),
+        job_id: job_id.to_owned(),
+        process_type: process_type.to_owned(),
+        stream: message.stream_name().to_owned(),
+        msg: String::from_utf8_lossy(message.text).into_owned(),
+        cursor: Cursor::of(message).text(),
     }
 }
 

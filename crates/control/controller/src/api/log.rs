@@ -1,5 +1,7 @@
 //! Logs of apps, read from the log aggregator.
 
+mod gaps;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,10 +9,10 @@ use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use flynn_http::{Client, ClientError, Download};
+use flynn_http::{Client, ClientError};
 use flynn_types::access::Action;
 use flynn_types::error::ApiError;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio_util::codec::{FramedRead, LinesCodec};
@@ -28,6 +30,8 @@ const STREAMS: &str = "stream_types";
 const DEFAULT_STREAMS: &str = "stdout,stderr";
 /// Longest line in bytes.
 const MAX_LINE: usize = 1 << 20;
+/// The most lines that are sent in one write.
+const BATCH_LINES: usize = 256;
 /// An app may be silent for any length of time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -61,14 +65,23 @@ async fn log(
     let mut forwarded = parameters;
     forwarded.retain(|name, value| PARAMETERS.contains(&name.as_str()) && (name != STREAMS || !value.is_empty()));
     forwarded.entry(STREAMS.to_owned()).or_insert_with(|| DEFAULT_STREAMS.to_owned());
+    if forwarded.get("follow").is_some_and(|follow| follow == "true") {
+        forwarded.insert("ranges".to_owned(), "true".to_owned());
+    }
     let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(forwarded).finish();
     let client = Client::new(&api.config.log_aggregator).with_stall_limit(IDLE_TIMEOUT);
     let opened = client.open(&format!("/log/{}?{query}", app.id), &HeaderMap::new()).await;
     let download = opened.map_err(|err| unavailable(&err))?;
+
+    let bytes = download.bytes.map_err(std::io::Error::other);
+    let lines = FramedRead::new(StreamReader::new(bytes), LinesCodec::new_with_max_length(MAX_LINE));
+    let lines = gaps::fill(api, app.id, lines.map_err(|err| err.to_string()));
     if flynn_http::wants_events(&headers) {
-        return Ok(flynn_http::sse(chunks(download)));
+        return Ok(flynn_http::sse(chunks(lines)));
     }
-    let lines = Body::from_stream(download.bytes);
+
+    let batches = lines.try_ready_chunks(BATCH_LINES).map_err(|err| err.1);
+    let lines = Body::from_stream(batches.map_ok(|lines| lines.join("\n") + "\n"));
     Ok(([(header::CONTENT_TYPE, "text/plain")], lines).into_response())
 }
 
@@ -77,13 +90,13 @@ fn unavailable(error: &ClientError) -> Error {
     if error.is_retryable() { ApiError::unavailable(message).into() } else { ApiError::internal(message).into() }
 }
 
-fn chunks(download: Download) -> impl futures_util::Stream<Item = Result<Chunk, String>> + Send {
-    let bytes = download.bytes.map_err(std::io::Error::other);
-    let lines = FramedRead::new(StreamReader::new(bytes), LinesCodec::new_with_max_length(MAX_LINE));
+fn chunks(
+    lines: impl Stream<Item = Result<String, String>> + Send,
+) -> impl Stream<Item = Result<Chunk, String>> + Send {
     let messages = lines.filter_map(|line| async {
         match line {
             Ok(line) => RawValue::from_string(line).ok().map(|data| Ok(Chunk { event: "message", data: Some(data) })),
-            Err(err) => Some(Err(err.to_string())),
+            Err(err) => Some(Err(err)),
         }
     });
     messages.chain(futures_util::stream::iter([Ok(Chunk { event: "eof", data: None })]))

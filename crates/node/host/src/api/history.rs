@@ -7,7 +7,7 @@ use axum::extract::{Path, Query, State};
 use flynn_http::Failure;
 use flynn_logmux::SearchError;
 use flynn_types::error::{ApiError, with_causes};
-use flynn_types::log_search::{LogPage, LogQuery};
+use flynn_types::log_search::{LogPage, LogQuery, LogRange};
 use flynn_types::metrics::{SeriesQuery, SeriesSet};
 
 use crate::host::Host;
@@ -25,7 +25,19 @@ pub(super) async fn logs(
     Path(app): Path<String>,
     Query(query): Query<LogQuery>,
 ) -> Result<Json<LogPage>, Failure> {
-    match host.runner().logs.search(&app, query).await {
+    respond(host.runner().logs.search(&app, query).await)
+}
+
+pub(super) async fn log_range(
+    State(host): State<Arc<Host>>,
+    Path(app): Path<String>,
+    Query(range): Query<LogRange>,
+) -> Result<Json<LogPage>, Failure> {
+    respond(host.runner().logs.range(&app, range).await)
+}
+
+fn respond(page: Result<LogPage, SearchError>) -> Result<Json<LogPage>, Failure> {
+    match page {
         Ok(page) => Ok(Json(page)),
         Err(err @ SearchError::Read(_)) => Err(ApiError::internal(with_causes(&err)).into()),
         Err(err) => Err(ApiError::validation("", &with_causes(&err)).into()),

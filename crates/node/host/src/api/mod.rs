@@ -58,6 +58,7 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::GET, "/host/connections", Allow::HOST_CONTROLLERS, connections::list)
         .route(Method::GET, "/host/metrics", Allow::HOST_CONTROLLERS, history::metrics)
         .route(Method::GET, "/host/logs/{app}", Allow::HOST_CONTROLLERS, history::logs)
+        .route(Method::GET, "/host/logs/{app}/range", Allow::HOST_CONTROLLERS, history::log_range)
         .route(Method::GET, "/host/stats", Allow::HOST_CONTROLLERS, stats::host)
         .route(Method::GET, "/host/jobs-stats", Allow::HOST_CONTROLLERS, stats::jobs)
         .route(Method::GET, "/host/jobs/{id}/stats", Allow::HOST_CONTROLLERS, stats::job)
