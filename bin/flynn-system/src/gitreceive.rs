@@ -117,8 +117,14 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
         std::io::copy(&mut std::io::stdin(), &mut source).context("read the code from the standard input")?;
         let changes = options.release.changes();
         let source: PathBuf = Path::new(source.path()).to_owned();
-        let request =
-            DeployRequest { app: options.app, revision: options.revision, message: String::new(), changes, source };
+        let request = DeployRequest {
+            app: options.app,
+            revision: options.revision,
+            message: String::new(),
+            changes,
+            source,
+            large_folders: None,
+        };
         Ok(runtime.block_on(receive(&config, &request, &out, &CancellationToken::new()))?)
     });
     exit_code(deployed, &out)

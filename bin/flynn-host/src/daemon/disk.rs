@@ -21,7 +21,11 @@ pub(super) async fn watch(host: Arc<Host>, volumes: VolumeManager, logs: LogMux,
     let mut last = DiskUsage::default();
     loop {
         let (manager, settings) = (volumes.clone(), Arc::clone(&settings));
-        let Ok(usage) = flynn_tasks::blocking(move || measure(&manager, &settings)).await else { return };
+        let measuring = flynn_tasks::blocking(move || {
+            manager.prune_workspaces();
+            measure(&manager, &settings)
+        });
+        let Ok(usage) = measuring.await else { return };
         host.set_disk_usage(usage);
         if WARNING_PERCENTS.iter().any(|limit| (last.used_percent + 1..=usage.used_percent).contains(limit)) {
             warn!(used_percent = usage.used_percent, "the disk is filling up");

@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `GET /order` | 200, [`BuildOrder`] |
 //! | `GET /source` | 200, the work tree as an uncompressed tar |
+//! | `GET /folders` | 200, the names of the large folders at the top of the work tree, each with an id of its contents |
+//! | `GET /source?without=ID,ID` | 200, the work tree without these folders |
 //! | `GET /cache` | 200, the cache that the app's last build uploaded; 404 without one |
 //! | `PUT /cache` | 200; the body replaces it |
 //! | `PUT /layer/ID`, a squashfs with this SHA-512/256; [`NewLayer`] as query | 200, [`ImageLayer`] |
@@ -35,6 +37,11 @@ pub const CA_CERTIFICATE: &str = "CA_CERTIFICATE";
 
 /// Environment variable of the build job: the earliest modification time for the slug's files, in seconds since 1970.
 pub const MIN_FILE_TIME: &str = "FLYNN_MIN_FILE_TIME";
+
+/// Metadata of a build job. With the value `true`, its host keeps the job's [`WORKSPACE`] for the app's next such job.
+pub const KEEPS_WORKSPACE: &str = "flynn-keeps-workspace";
+/// The name of a directory at the top of a build job's file system. A host may lose it at any time between two jobs.
+pub const WORKSPACE: &str = ".flynn-workspace";
 
 /// Key of [`ImageLayer::meta`] for a slug layer that holds one large directory: its digest, ignoring file times.
 pub const FOLDER: &str = "slug.folder";

@@ -20,14 +20,15 @@ async fn leader(api: &ApiState) -> Option<Client> {
 }
 
 /// Puts the hosts into the scheduler's order for a one-off job. Without an answer the order stays, because operators need such
-/// jobs most when the platform is broken.
-pub(crate) async fn rank(api: &ApiState, hosts: &mut [Host], memory: i64) {
+/// jobs most when the platform is broken. The `preferred` host comes first if it can take the job.
+pub(crate) async fn rank(api: &ApiState, hosts: &mut [Host], memory: i64, preferred: Option<&str>) {
     if hosts.len() < 2 {
         return;
     }
     let asking = async { leader(api).await?.get_json::<Vec<String>>(&format!("/placement/{memory}")).await.ok() };
-    let order = tokio::time::timeout(PLACEMENT_TIMEOUT, asking).await.ok().flatten().unwrap_or_default();
-    hosts.sort_by_key(|host| order.iter().position(|id| *id == host.id).unwrap_or(usize::MAX));
+    let mut order = tokio::time::timeout(PLACEMENT_TIMEOUT, asking).await.ok().flatten().unwrap_or_default();
+    order.sort_by_key(|id| Some(id.as_str()) != preferred);
+    hosts.sort_by_cached_key(|host| order.iter().position(|id| *id == host.id).unwrap_or(usize::MAX));
 }
 
 pub(crate) async fn restart(api: &ApiState, job_uuid: &str) -> Result<()> {

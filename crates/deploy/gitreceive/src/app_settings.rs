@@ -11,7 +11,7 @@ pub(crate) const DOCKERFILE: &str = "build.dockerfile";
 pub(crate) const HEALTH_PATH: &str = "health.path";
 
 /// Which part of the code is built, and how.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BuildSettings {
     /// Empty for the top folder.
     pub(crate) folder: PathBuf,

@@ -9,6 +9,7 @@ use crate::app_settings::BuildSettings;
 use crate::config::Config;
 use crate::deploy::next_release::{self, Changes};
 use crate::git::export_commit::{self, GitLocation, Origin, SourceError};
+use crate::git::large_folders::LargeFolders;
 
 /// A request to build and deploy source code.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub struct DeployRequest {
     pub changes: Changes,
     /// An uncompressed tar.
     pub source: PathBuf,
+    /// The folders that `source` lacks.
+    pub large_folders: Option<LargeFolders>,
 }
 
 impl DeployRequest {
@@ -36,6 +39,14 @@ impl DeployRequest {
         }
     }
 
+    /// Adds the large folders to `source`, for a build that cannot fetch them by itself.
+    pub(crate) async fn complete_source(&mut self) -> Result<(), SourceError> {
+        if let Some(folders) = self.large_folders.take() {
+            folders.write_all(&self.source).await?;
+        }
+        Ok(())
+    }
+
     /// Exports a pushed commit into `dir`.
     pub(crate) async fn from_commit(
         config: &Config,
@@ -45,7 +56,12 @@ impl DeployRequest {
         dir: &Path,
     ) -> Result<Self, SourceError> {
         let source = dir.join("source.tar");
-        export_commit::write(location, commit, &source, config.remote_access(Some(app_id))).await?;
+        let large_folders = if location.is_in_hook() { LargeFolders::find(commit).await? } else { None };
+        match &large_folders {
+            Some(folders) => folders.write_rest(&source).await?,
+            None => export_commit::write(location, commit, &source, config.remote_access(Some(app_id))).await?,
+        }
+
         let changes = Changes::for_git(&[(release_meta::COMMIT, commit)]);
         Ok(Self {
             app: app_id.to_owned(),
@@ -53,6 +69,7 @@ impl DeployRequest {
             message: location.subject(commit).await,
             changes,
             source,
+            large_folders,
         })
     }
 
@@ -84,6 +101,7 @@ impl DeployRequest {
             message: GitLocation::in_dir(&clone).subject(&commit).await,
             changes,
             source,
+            large_folders: None,
         })
     }
 }

@@ -39,6 +39,7 @@ pub use deploy_request::DeployRequest;
 pub use error::ReceiveError;
 pub use git::GitError;
 pub use git::export_commit::{Origin, SourceError};
+pub use git::large_folders::LargeFolders;
 pub use git::pre_receive_hook::{HookError, pre_receive};
 pub use git::push_lock::Peers;
 pub use git::repository_store::{PushConflict, RepositoryError};

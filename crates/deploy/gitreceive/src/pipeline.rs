@@ -13,6 +13,7 @@ use flynn_types::source::{Source, SourceKind};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::app_settings::BuildSettings;
 use crate::build::job_callback_api::Report;
 use crate::build::run_job::BuildContext;
 use crate::build::source_scan::{ScanError, SourceScan};
@@ -80,12 +81,17 @@ async fn build_and_deploy(
     let stack = config.stacks.for_release(previous.as_ref())?;
     let start = Instant::now();
     out.print_line(&format!("-----> Building {}...", app.name));
+    let mut request = request.clone();
+    let settings = request.build_settings(app);
+    if settings != BuildSettings::default() {
+        request.complete_source().await?;
+    }
+
     let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
-    let mut scan = SourceScan::of(&request.source, &request.build_settings(app), is_from_git).await?;
+    let mut scan = SourceScan::of(&request.source, &settings, is_from_git).await?;
     let app_json = AppJson::parse(scan.app_json.take(), out);
     let is_first = is_first_push(controller, app, previous.as_ref()).await?;
     let setup = app_json.as_ref().filter(|_| is_first);
-    let mut request = request.clone();
     if let Some(setup) = setup {
         let env = next_release::env(previous.as_ref(), &request.changes);
         request
@@ -197,9 +203,14 @@ async fn build(
         let extracted = blocking(move || source_tar::extract_folder(&source, &settings.folder, &to)).await;
         extracted.flatten().map_err(ScanError::Read)?;
     }
-    let context = BuildContext { request: &request, ..context };
     let env = next_release::env(context.previous, &request.changes);
-    match choose_builder::dockerfile(scan, context.previous, &env)? {
+    let dockerfile = choose_builder::dockerfile(scan, context.previous, &env)?;
+    if dockerfile.is_some() {
+        request.complete_source().await?;
+    }
+
+    let context = BuildContext { request: &request, ..context };
+    match dockerfile {
         Some(source) => dockerfile::build(&context, source, env, cancelled).await,
         None => cancelled.run_until_cancelled(slug::build(&context, stack)).await.ok_or(ReceiveError::Cancelled)?,
     }

@@ -15,6 +15,7 @@ use crate::files::{self, UnpackError, unpack};
 use crate::hook::Hooks;
 use crate::layers::Layer;
 use crate::procfile::ProcessConfig;
+use crate::workspace::Workspace;
 use crate::{BuildError, buildpack, cache, encoding, layers, output, processes, slugignore, ssh, user};
 
 /// Builds the slug that the receiver at `url` orders. Prints progress to stdout.
@@ -35,30 +36,45 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
         user::create_dir(&dir).map_err(FileError::at("make", &dir))?;
     }
     user::add_to_accounts(&dirs.etc, &dirs.etc, &dirs.home())?;
-    let (source, old_cache) = tokio::join!(fetch_source(receiver, dirs), cache::fetch(receiver, dirs, &order.stack));
+
+    // A receiver of an earlier version lists no folders.
+    let folder_ids = receiver.get_json("/folders", "list the large folders").await.unwrap_or_default();
+    let mut workspace = Workspace::take(dirs, &order.stack, folder_ids);
+    let (source, cache_origin) = tokio::join!(
+        fetch_source(receiver, dirs, &workspace),
+        cache::fetch(receiver, dirs, &order.stack, workspace.stored_cache)
+    );
     source?;
     write_env(&order.env, &dirs.env())?;
     ssh::prepare(&order, dirs)?;
-    let (process_config, time) = blocking({
+    let ((process_config, time), mut workspace) = blocking({
         let order = order.clone();
         let dirs = dirs.clone();
-        move || compile(&order, &dirs)
+        move || compile(&order, &dirs, &mut workspace).map(|compiled| (compiled, workspace))
     })
     .await
     .map_err(BuildError::Thread)??;
     let time = time.max(std::env::var(MIN_FILE_TIME).ok().and_then(|text| text.parse().ok()).unwrap_or(0));
     let slug = async {
         let dirs = dirs.clone();
-        let packed = blocking(move || layers::pack(&dirs, time, &order.layers)).await;
-        upload(receiver, packed.map_err(BuildError::Thread)??).await
+        let packing = blocking(move || (layers::pack(&dirs, &mut workspace, time, &order.layers), workspace));
+        let (packed, workspace) = packing.await.map_err(BuildError::Thread)?;
+        upload(receiver, packed?).await.map(|layers| (layers, workspace))
     };
-    let (layers, ()) = tokio::join!(slug, cache::save(receiver, dirs, &order.stack, old_cache));
+    let (slug, stored_cache) = tokio::join!(slug, cache::save(receiver, dirs, &order.stack, cache_origin));
+    let (layers, mut workspace) = slug?;
+
+    workspace.stored_cache = stored_cache;
+    if let Err(err) = workspace.leave(dirs, &order.stack) {
+        output::warning(format_args!("cannot keep files for the next build: {err}"));
+    }
+
     if !process_config.secrets.is_empty() {
         receiver.post_json("/secrets", &process_config.secrets, "ask for secrets").await?;
     }
     let result = BuildResult {
         process_types: process_config.process_types,
-        layers: layers?,
+        layers,
         entrypoint: layers::entrypoint(),
         ..BuildResult::default()
     };
@@ -66,9 +82,10 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
 }
 
 /// Unpacks as the build user, so that the tar's owners and paths can do no harm.
-async fn fetch_source(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> {
+async fn fetch_source(receiver: &Receiver, dirs: &BuildDirs, workspace: &Workspace) -> Result<(), BuildError> {
     const OPERATION: &str = "fetch the code";
-    let source = receiver.open("/source", OPERATION).await?.ok_or(BuildError::NoCode)?;
+    let path = format!("/source?without={}", workspace.restored_ids().join(","));
+    let source = receiver.open(&path, OPERATION).await?.ok_or(BuildError::NoCode)?;
     match unpack(user::command("tar", &dirs.app), source).await {
         Ok(()) => Ok(()),
         Err(UnpackError::Download(err)) => Err(ReceiverError::Request { operation: OPERATION, err }.into()),
@@ -102,8 +119,16 @@ fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildErro
 }
 
 /// Runs the buildpacks. Returns the process types, and the source's modification time in seconds since 1970.
-fn compile(order: &BuildOrder, dirs: &BuildDirs) -> Result<(ProcessConfig, u64), BuildError> {
-    let time = files::touch_all(&dirs.app).map_err(FileError::at("inspect", &dirs.app))?;
+fn compile(
+    order: &BuildOrder,
+    dirs: &BuildDirs,
+    workspace: &mut Workspace,
+) -> Result<(ProcessConfig, u64), BuildError> {
+    let time = files::touch_all(&dirs.app, &workspace.restored_names()).map_err(FileError::at("inspect", &dirs.app))?;
+    Ok((workspace.watch(&dirs.app, || run_buildpacks(order, dirs, time))?, time))
+}
+
+fn run_buildpacks(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Result<ProcessConfig, BuildError> {
     let mut hooks = Hooks::new(order, dirs, time)?;
     encoding::normalize(&dirs.app)?;
     slugignore::remove(&hooks, dirs)?;
@@ -113,5 +138,5 @@ fn compile(order: &BuildOrder, dirs: &BuildDirs) -> Result<(ProcessConfig, u64),
         created => created.map_err(FileError::at("make", &profiles))?,
     }
     let detected = buildpack::run(order, dirs, &mut hooks)?;
-    Ok((processes::discover(&dirs.app, &detected)?, time))
+    processes::discover(&dirs.app, &detected)
 }

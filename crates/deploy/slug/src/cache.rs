@@ -3,11 +3,13 @@
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use flynn_receiver_client::Receiver;
 use flynn_types::error::with_causes;
 use futures_util::StreamExt as _;
+use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio_util::io::ReaderStream;
 
@@ -22,25 +24,55 @@ const STACK_MARKER: &str = ".stack-";
 /// The stack of caches without that file.
 const UNMARKED_STACK: &str = "heroku-24";
 
-/// Unpacks the last build's cache and returns its summary.
-pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs, stack: &str) -> TreeSummary {
+/// While a host keeps the cache, the receiver's copy is renewed only at this age, or after the size has changed by a tenth.
+const MAX_STORED_AGE: Duration = Duration::from_secs(24 * 3600);
+const NOTABLE_SHARE: u64 = 10;
+
+/// Describes the receiver's copy of the cache, from which a build on another host starts.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StoredCache {
+    bytes: u64,
+    at: SystemTime,
+}
+
+/// Where this build's cache has come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    Workspace(StoredCache),
+    Receiver(TreeSummary),
+}
+
+impl StoredCache {
+    fn is_close_to(self, current: TreeSummary) -> bool {
+        self.at.elapsed().is_ok_and(|age| age < MAX_STORED_AGE)
+            && self.bytes.abs_diff(current.bytes) <= self.bytes / NOTABLE_SHARE
+    }
+}
+
+/// Unpacks the last build's cache, unless it was `kept` in the workspace.
+pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs, stack: &str, kept: Option<StoredCache>) -> Origin {
     let dir = dirs.cache();
-    let fetched = match receiver.open("/cache", "fetch the build cache").await {
-        Ok(Some(download)) => unpack(user::command("tar", &dir), download).await.map_err(|err| with_causes(&err)),
-        Ok(None) => Ok(()),
-        Err(err) => Err(with_causes(&err)),
+    let fetched = match (receiver.open("/cache", "fetch the build cache").await, kept) {
+        // Deleting the stored cache also clears the one in the workspace.
+        (Ok(None), _) => Ok(false),
+        (_, Some(stored)) => return Origin::Workspace(stored),
+        (Ok(Some(download)), None) => {
+            unpack(user::command("tar", &dir), download).await.map(|()| true).map_err(|err| with_causes(&err))
+        }
+        (Err(err), None) => Err(with_causes(&err)),
     };
     if let Err(err) = &fetched {
         output::warning(format_args!("cannot restore the build cache: {err}"));
     }
+
     // Compiled files of another stack would need its libraries.
-    if fetched.is_err() || stack_of(&dir) != stack {
+    if fetched != Ok(true) || stack_of(&dir) != stack {
         let emptied = std::fs::remove_dir_all(&dir).and_then(|()| user::create_dir(&dir));
         if let Err(err) = emptied {
             output::warning(format_args!("cannot remove the partial build cache: {err}"));
         }
     }
-    files::summarize(&dir).unwrap_or_default()
+    Origin::Receiver(files::summarize(&dir).unwrap_or_default())
 }
 
 fn stack_of(cache: &Path) -> String {
@@ -49,24 +81,27 @@ fn stack_of(cache: &Path) -> String {
     marked.unwrap_or_else(|| UNMARKED_STACK.to_owned())
 }
 
-/// Uploads the cache if it differs from `before`.
-pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, stack: &str, before: TreeSummary) {
+/// Uploads the cache if the receiver's copy is outdated. Returns `None` if the cache is empty or cannot be saved.
+pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, stack: &str, origin: Origin) -> Option<StoredCache> {
     let dir = dirs.cache();
-    match files::summarize(&dir) {
-        Ok(current) if current == before => {}
-        Ok(current) if current.bytes > MAX_CACHE_SIZE => output::warning(format_args!(
-            "{} MiB exceed the build cache's limit: the cache is not saved",
-            current.bytes >> 20
-        )),
-        Ok(_) => {
+    let warn = |reason: String| output::warning(format_args!("cannot save the build cache: {reason}"));
+    let current = files::summarize(&dir).map_err(|err| warn(err.to_string())).ok()?;
+    if current.bytes > MAX_CACHE_SIZE {
+        let mebibytes = current.bytes >> 20;
+        output::warning(format_args!("{mebibytes} MiB exceed the build cache's limit: the cache is not saved"));
+        return None;
+    }
+
+    match origin {
+        Origin::Workspace(stored) if stored.is_close_to(current) => return Some(stored),
+        Origin::Receiver(before) if before == current => {}
+        _ => {
             // It exists if the cache was restored.
             let _ = std::fs::File::create_new(dir.join(format!("{STACK_MARKER}{stack}")));
-            if let Err(err) = pack(receiver, &dir).await {
-                output::warning(format_args!("cannot save the build cache: {}", with_causes(&err)));
-            }
+            pack(receiver, &dir).await.map_err(|err| warn(with_causes(&err))).ok()?;
         }
-        Err(err) => output::warning(format_args!("cannot save the build cache: {err}")),
     }
+    (current.bytes > 0).then(|| StoredCache { bytes: current.bytes, at: SystemTime::now() })
 }
 
 /// Uploads a tar with fast compression. Aborts the request if tar fails.

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use flynn_types::build::WORKSPACE;
+
 /// Directories of one build.
 #[derive(Clone, Debug)]
 pub struct BuildDirs {
@@ -13,12 +15,20 @@ pub struct BuildDirs {
     pub buildpacks: PathBuf,
     /// Holds `passwd` and `group`, to which the build user is added.
     pub etc: PathBuf,
+    /// The host may keep this directory for the app's next build. It is on the file system of `app` and `work`.
+    pub workspace: PathBuf,
 }
 
 impl Default for BuildDirs {
     /// The layout of the stack's images.
     fn default() -> Self {
-        Self { app: "/app".into(), work: "/tmp".into(), buildpacks: "/builder/buildpacks".into(), etc: "/etc".into() }
+        Self {
+            app: "/app".into(),
+            work: "/tmp".into(),
+            buildpacks: "/builder/buildpacks".into(),
+            etc: "/etc".into(),
+            workspace: Path::new("/").join(WORKSPACE),
+        }
     }
 }
 

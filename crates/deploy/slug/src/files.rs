@@ -151,18 +151,40 @@ fn read(file: &Path, digest: &mut Context) -> io::Result<()> {
 
 /// Sets all modification times to now, and returns the newest previous one in seconds since 1970. Otherwise tools such
 /// as cargo would treat files that are older than their cache as unchanged, even those from another branch.
-pub(crate) fn touch_all(dir: &Path) -> io::Result<u64> {
+/// The times in the folders `touched_before` are those of an earlier build, and do not count.
+pub(crate) fn touch_all(dir: &Path, touched_before: &[&str]) -> io::Result<u64> {
+    let touched_before: Vec<_> = touched_before.iter().map(|name| dir.join(name)).collect();
     let mut newest = 0;
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let times = Timestamps { last_access: now, last_modification: now };
     for_each_file(dir, |path, metadata| {
-        newest = newest.max(u64::try_from(metadata.mtime()).unwrap_or(0));
+        if !touched_before.iter().any(|folder| path.starts_with(folder)) {
+            newest = newest.max(u64::try_from(metadata.mtime()).unwrap_or(0));
+        }
         Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     })?;
     Ok(newest)
 }
 
+/// Returns a number that differs after any change in a directory. No program can set the time of a file's last change back.
+pub(crate) fn change_mark(dir: &Path) -> io::Result<u64> {
+    let mut mark = 0;
+    let mut add = |path: &Path, metadata: &Metadata| {
+        let mut hasher = DefaultHasher::new();
+        (path.as_os_str(), metadata.ctime(), metadata.ctime_nsec()).hash(&mut hasher);
+        mark ^= hasher.finish();
+        Ok(())
+    };
+    add(dir, &dir.symlink_metadata()?)?;
+    for_each_entry(dir, add)?;
+    Ok(mark)
+}
+
 fn for_each_file(dir: &Path, mut act: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
+    for_each_entry(dir, |path, metadata| if metadata.is_dir() { Ok(()) } else { act(path, metadata) })
+}
+
+fn for_each_entry(dir: &Path, mut act: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
     let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(&dir)? {
@@ -171,9 +193,8 @@ fn for_each_file(dir: &Path, mut act: impl FnMut(&Path, &Metadata) -> io::Result
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
                 dirs.push(entry.path());
-            } else {
-                act(&entry.path(), &metadata)?;
             }
+            act(&entry.path(), &metadata)?;
         }
     }
     Ok(())

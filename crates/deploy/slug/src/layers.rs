@@ -9,6 +9,7 @@ use flynn_types::build::{FOLDER, NewLayer};
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
 
 use crate::dirs::BuildDirs;
+use crate::workspace::Workspace;
 use crate::{BuildError, files, output, user};
 
 /// The app's directory at run time.
@@ -46,7 +47,12 @@ pub(crate) fn entrypoint() -> ImageEntrypoint {
 
 /// Packs the app and the account files, and returns the layers, bottom first. All files get the newest source file's
 /// time, so that equal code gives an equal layer and changed code invalidates browser caches.
-pub(crate) fn pack(dirs: &BuildDirs, time: u64, previous: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
+pub(crate) fn pack(
+    dirs: &BuildDirs,
+    workspace: &mut Workspace,
+    time: u64,
+    previous: &[ImageLayer],
+) -> Result<Vec<Layer>, BuildError> {
     let etc = dirs.slug_etc();
     let app = &dirs.app;
     std::fs::create_dir_all(&etc).map_err(FileError::at("make", &etc))?;
@@ -56,7 +62,7 @@ pub(crate) fn pack(dirs: &BuildDirs, time: u64, previous: &[ImageLayer]) -> Resu
     let mut layers = Vec::new();
     let mut reused = Vec::new();
     for name in &large {
-        let digest = files::digest_of_dir(app, name).map_err(FileError::at("read", &app.join(name)))?;
+        let digest = workspace.digest_of(app, name).map_err(FileError::at("read", &app.join(name)))?;
         if let Some(layer) = previous.iter().find(|layer| layer.meta.get(FOLDER) == Some(&digest)) {
             layers.push(Layer::Reused(layer.clone()));
             reused.push(name.to_string_lossy());

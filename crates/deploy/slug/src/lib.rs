@@ -31,6 +31,7 @@ mod runner;
 mod slugignore;
 mod ssh;
 mod user;
+mod workspace;
 
 pub use builder::build;
 pub use dirs::BuildDirs;

@@ -14,7 +14,7 @@ use flynn_container::{ContainerSpec, Limits, Mount, Runtime, RuntimeConfig, User
 use flynn_types::host::VolumeInfo;
 use flynn_types::id::JobId;
 use flynn_types::init::{InitConfig, InitState};
-use flynn_volume::{DEFAULT_PROVIDER, FileSource, IdMapping, VolumeConfig, VolumeManager};
+use flynn_volume::{DEFAULT_PROVIDER, FileSource, IdMapping, RootfsOptions, VolumeConfig, VolumeManager};
 
 use crate::{Finding, Severity};
 use storage::TemporaryStorage;
@@ -84,7 +84,8 @@ impl Trial {
         let mapping = user_namespace
             .as_ref()
             .map(|namespace| IdMapping { user_namespace: namespace.fd(), volumes: vec![volume_path.clone()] });
-        let root = volumes.mapped_rootfs(id, &layers, SCRATCH_BYTES, dir.join("root"), mapping).await?;
+        let options = RootfsOptions { mapping, ..RootfsOptions::default() };
+        let root = volumes.rootfs_with(id, &layers, SCRATCH_BYTES, dir.join("root"), options).await?;
         let source = root.mapped_volumes.iter().flatten().next().cloned().unwrap_or(volume_path);
 
         let args = ["/.containerinit", "copy", layer::FILE, "/scratch.txt", "/data/volume.txt"];
@@ -94,6 +95,7 @@ impl Trial {
             rootfs: root.path,
             hostname: String::new(),
             netns: None,
+            upper_dir: Some(root.upper),
             host_pid: false,
             user_namespace: root.mapped_volumes.and(user_namespace),
             partition: PARTITION.to_owned(),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::filter::Instruction;
+use crate::mount_namespace::BuildNamespace;
 
 /// OCI runtime configuration; libcontainer requires this name.
 pub(crate) const OCI_CONFIG: &str = "config.json";
@@ -71,6 +72,9 @@ pub(crate) struct SupervisorConfig {
     pub(crate) loop_device: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user_namespace: Option<UserNamespaceConfig>,
+    /// Without it, the container is built in the host's mount namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build_namespace: Option<BuildNamespace>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,6 +18,7 @@ mod cgroup;
 mod client;
 mod destroy;
 mod filter;
+mod mount_namespace;
 mod oci;
 mod profile;
 mod reconnect;

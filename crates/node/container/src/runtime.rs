@@ -7,8 +7,10 @@ use std::time::Instant;
 
 use flynn_types::id::JobId;
 use parking_lot::Mutex;
+use tracing::warn;
 
 use crate::cgroup::{CgroupError, Cgroups};
+use crate::mount_namespace::EmptyNamespace;
 
 /// Settings of a [`Runtime`].
 #[derive(Clone, Debug)]
@@ -59,6 +61,7 @@ pub struct Runtime {
 pub(crate) struct Inner {
     pub(crate) config: RuntimeConfig,
     pub(crate) cgroups: Cgroups,
+    pub(crate) empty_namespace: Option<EmptyNamespace>,
     /// The previous CPU time of each run directory's container, for computing percentages.
     pub(crate) cpu_samples: Mutex<HashMap<PathBuf, (u64, Instant)>>,
 }
@@ -76,7 +79,10 @@ impl Runtime {
             .map_err(|source| RuntimeError::NoInit { path: config.init_binary.clone(), source })?;
         let cgroups = Cgroups::detect(&config.cgroup_root)?;
         let config = RuntimeConfig { init_binary, ..config };
-        Ok(Self { inner: Arc::new(Inner { config, cgroups, cpu_samples: Mutex::default() }) })
+        let empty_namespace = EmptyNamespace::create()
+            .inspect_err(|err| warn!(%err, "cannot make an empty mount namespace: many jobs will start slowly"))
+            .ok();
+        Ok(Self { inner: Arc::new(Inner { config, cgroups, empty_namespace, cpu_samples: Mutex::default() }) })
     }
 
     /// Creates the partitions' cgroups and sets their CPU shares. Idempotent.

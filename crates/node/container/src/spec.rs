@@ -18,6 +18,8 @@ pub struct ContainerSpec {
     pub run_dir: PathBuf,
     /// Mounted root file system.
     pub rootfs: PathBuf,
+    /// The upper directory of `rootfs`. `None` searches the list of all mounts, which is slow on a full host.
+    pub upper_dir: Option<PathBuf>,
     /// At most 64 characters; not used with host networking.
     pub hostname: String,
     /// Pinned network namespace; `None` shares the host's network.

@@ -160,7 +160,7 @@ impl Runtime {
         supervisor.oom_control = cgroups.oom_control(&supervisor.cgroup);
         supervisor.hard_limits = spec.init.rlimits.iter().map(|(name, _, hard)| (name.clone(), *hard)).collect();
         let host = oci::HostFacts {
-            upper_dir: oci::upper_dir(&spec.rootfs),
+            upper_dir: spec.upper_dir.clone().or_else(|| oci::upper_dir(&spec.rootfs)),
             cgroup_mounts: cgroups.container_mounts(&supervisor.cgroup),
             capabilities: crate::sys::bounding_set(),
             mqueue: oci::has_file_system("mqueue"),
@@ -173,6 +173,8 @@ impl Runtime {
             upper_dir: host.upper_dir.clone(),
         });
         let config = oci::config(spec, &grants, &supervisor.cgroup, &host)?;
+        supervisor.build_namespace =
+            self.inner.empty_namespace.as_ref().and_then(|empty| empty.for_container(spec, &config));
         supervisor.filter = oci::filter(spec, &grants, &host)?.map(|policy| policy.program());
         bundle::save(run_dir, &supervisor).map_err(in_run_dir)?;
         let monitor = MonitorConfig {

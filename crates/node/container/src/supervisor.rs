@@ -31,7 +31,7 @@ use rustix::pipe::PipeFlags;
 
 use crate::bundle::{self, Outcome, SupervisorConfig, UserNamespaceConfig};
 use crate::filter::Instruction;
-use crate::{sys, user_namespace, wire};
+use crate::{mount_namespace, sys, user_namespace, wire};
 
 /// Descriptors below this number are laid out for container and monitor; all others are made above it.
 const FIRST_FREE_FD: i32 = 20;
@@ -101,10 +101,18 @@ fn run(run_dir: &Path, report: &OwnedFd) -> Result<Cancelled, SuperviseError> {
 
     let streams = Streams::open(run_dir)?;
     streams.lay_out_for_container()?;
+
+    let host_mounts = move_above_reserved(mount_namespace::current().map_err(io("open the mount namespace"))?)?;
+    if let Some(namespace) = &config.build_namespace {
+        namespace.enter().map_err(io("collect the container's files"))?;
+    }
     let mut container = build(run_dir, &config, &streams)?;
     let pid =
         container.pid().map(|pid| pid.as_raw()).ok_or_else(|| SuperviseError::Container("it has no process".into()))?;
     let finished = (|| {
+        if config.build_namespace.is_some() {
+            mount_namespace::return_to(&host_mounts).map_err(io("return to the host's mount namespace"))?;
+        }
         bundle::write_private(&run_dir.join(bundle::CONTAINER_PID), format!("{pid}\n").as_bytes())
             .map_err(io("record the container's process"))?;
         if let Some(namespace) = &config.user_namespace {

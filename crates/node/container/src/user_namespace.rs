@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use flynn_types::build::WORKSPACE;
 use libcontainer::oci_spec::runtime::Spec;
 use nix::unistd::{Gid, Uid};
 
@@ -79,7 +80,8 @@ pub(crate) fn adopt_files(upper: &Path, root: &Path) -> io::Result<()> {
         if metadata.uid() == 0 && (metadata.is_dir() || metadata.is_file()) {
             lchown(&path, Some(host_id(0)), (metadata.gid() == 0).then(|| host_id(0)))?;
         }
-        if metadata.is_dir() {
+        // All files in a workspace are those of an earlier job.
+        if metadata.is_dir() && entry.file_name() != WORKSPACE {
             adopt_files(&entry.path(), &path)?;
         }
     }

@@ -26,6 +26,8 @@ use crate::{FirewallError, KernelError, bridge, firewall, other_firewalls, overl
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 /// Kernel notifications arrive in bursts.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
+/// A pass lists all interfaces, and each new job causes one. So the more jobs there are, the longer a pass waits.
+const DEBOUNCE_PER_JOB_DELAY: Duration = Duration::from_millis(1);
 /// Timeout for reading and updating the lease document.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Listing the firewall rules spawns a process, so it is done rarely unless the kernel reports a change.
@@ -133,7 +135,8 @@ impl Reconciler {
                         read_document = true;
                     }
                     Some(()) = self.link_events.changed.recv() => {
-                        tokio::time::sleep(DEBOUNCE_DELAY).await;
+                        let jobs = u32::try_from(self.shared.state().pool.jobs().count()).unwrap_or_default();
+                        tokio::time::sleep(DEBOUNCE_DELAY + DEBOUNCE_PER_JOB_DELAY * jobs).await;
                         let _ = self.link_events.changed.try_recv();
                         full = false;
                     }

@@ -43,4 +43,4 @@ pub use layer::source::{FileSource, LayerBody, LayerSource};
 pub use manager::{VolumeManager, VolumeStatus};
 pub use provider::{DEFAULT_PROVIDER, ProviderError, ProviderKind};
 pub use record::{SnapshotOf, StoreFailure, VolumeRecord, VolumeStore};
-pub use rootfs::{IdMapping, Rootfs};
+pub use rootfs::{IdMapping, Rootfs, RootfsOptions};

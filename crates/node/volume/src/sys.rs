@@ -60,6 +60,8 @@ nix::ioctl_none_bad!(loop_ctl_get_free, LOOP_CTL_GET_FREE);
 nix::ioctl_write_ptr_bad!(loop_configure, LOOP_CONFIGURE, LoopConfig);
 // EXT4_IOC_SHUTDOWN, <linux/ext4.h> (fs/ext4/ext4.h in older kernels): _IOR('X', 125, __u32)
 nix::ioctl_read!(ext4_ioc_shutdown, b'X', 125, u32);
+// FITRIM, <linux/fs.h>, with the start, the length and the shortest extent of `struct fstrim_range`.
+nix::ioctl_readwrite!(fitrim, b'X', 121, [u64; 3]);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
@@ -156,6 +158,14 @@ pub(crate) fn shut_down_ext4(dir: BorrowedFd<'_>) -> io::Result<()> {
     let mut flags = EXT4_GOING_FLAGS_NOLOGFLUSH;
     // SAFETY: the request reads one `__u32` at the pointer, which is valid for the call; the descriptor is open.
     unsafe { ext4_ioc_shutdown(dir.as_fd().as_raw_fd(), &mut flags) }?;
+    Ok(())
+}
+
+/// Gives the free blocks of a file system back to its device.
+pub(crate) fn trim(dir: BorrowedFd<'_>) -> io::Result<()> {
+    let mut range = [0, u64::MAX, 1 << 20];
+    // SAFETY: the request reads and writes three `__u64` at the pointer, which is valid for the call.
+    unsafe { fitrim(dir.as_raw_fd(), &mut range) }?;
     Ok(())
 }
 

@@ -117,3 +117,12 @@ pub(crate) async fn upsert(
     link.bind(id).bind(volumes).execute(sql).await?;
     Ok(true)
 }
+
+/// Returns the host of an app's last build job, if that job has succeeded and so has left a workspace there.
+pub(crate) async fn host_of_last_build(sql: &mut PgConnection, app_id: AppUuid) -> Result<Option<String>> {
+    let host = sqlx::query_scalar::<_, Option<String>>(
+        "SELECT CASE exit_status WHEN 0 THEN host_id END FROM job_cache
+         WHERE app_id = $1 AND process_type = 'slugbuilder' ORDER BY created_at DESC LIMIT 1",
+    );
+    Ok(host.bind(app_id).fetch_optional(sql).await?.flatten())
+}

@@ -31,7 +31,9 @@ use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use crate::config::Config;
+use crate::deploy_request::DeployRequest;
 use crate::git::export_commit;
+use crate::git::large_folders::LargeFolders;
 
 /// The slug layers' directory in the blob store.
 const LAYERS: &str = "/slugs/layers";
@@ -76,6 +78,7 @@ struct ApiState {
     stage_job: Option<StageJob>,
     /// A tar.
     source: PathBuf,
+    large_folders: Option<LargeFolders>,
     /// The layers that the slug may use: those in the order and those that the job uploaded.
     layers: Mutex<Vec<ImageLayer>>,
     config: Config,
@@ -89,7 +92,7 @@ impl BuildJobApi {
         config: &Config,
         order: BuildOrder,
         stage_job: Option<StageJob>,
-        source: &Path,
+        request: &DeployRequest,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0)).await?;
         let address = SocketAddr::new(config.ip, listener.local_addr()?.port());
@@ -98,7 +101,8 @@ impl BuildJobApi {
             layers: Mutex::new(order.layers.clone()),
             order,
             stage_job,
-            source: source.to_owned(),
+            source: request.source.clone(),
+            large_folders: request.large_folders.clone(),
             config: config.clone(),
             closed: closed.clone(),
             result: Mutex::default(),
@@ -108,6 +112,7 @@ impl BuildJobApi {
         let api = Router::new()
             .route("/order", get(get_order))
             .route("/source", get(get_source))
+            .route("/folders", get(get_folders))
             .route("/cache", get(get_cache).put(put_cache))
             .route("/layer/{id}", put(add_layer))
             .route("/secrets", post(ask_for_secrets))
@@ -143,7 +148,22 @@ async fn get_order(State(state): State<Arc<ApiState>>) -> axum::Json<BuildOrder>
     axum::Json(state.order.clone())
 }
 
-async fn get_source(State(state): State<Arc<ApiState>>) -> Result<Response, Failure> {
+async fn get_folders(State(state): State<Arc<ApiState>>) -> axum::Json<BTreeMap<String, String>> {
+    axum::Json(state.large_folders.as_ref().map(|folders| folders.ids.clone()).unwrap_or_default())
+}
+
+async fn get_source(
+    State(state): State<Arc<ApiState>>,
+    extract::Query(query): extract::Query<BTreeMap<String, String>>,
+) -> Result<Response, Failure> {
+    let without: Vec<_> = query.get("without").iter().flat_map(|ids| ids.split(',')).collect();
+    if let Some(folders) = &state.large_folders
+        && folders.ids.values().any(|id| !without.contains(&id.as_str()))
+    {
+        let tar = folders.stream_without(&without).map_err(|err| internal("export the source", &err))?;
+        return Ok(Body::from_stream(tar).into_response());
+    }
+
     let file = tokio::fs::File::open(&state.source).await.map_err(|err| internal("read the source", &err))?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())
 }

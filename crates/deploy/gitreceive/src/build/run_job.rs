@@ -1,6 +1,5 @@
 //! Runs the job of a build, with its resource limits.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_types::build::{BUILD_URL, BuildOrder};
@@ -42,14 +41,14 @@ pub(crate) async fn run(
     job: NewJob,
 ) -> Result<Option<Report>, ReceiveError> {
     let BuildContext { config, app, previous, request, out } = context;
-    let api = BuildJobApi::open(config, order, stage_job, &request.source).await.map_err(ReceiveError::Listen)?;
+    let api = BuildJobApi::open(config, order, stage_job, request).await.map_err(ReceiveError::Listen)?;
     let mut env = config.build_env.to_prefixed();
     env.extend(job.env);
     env.insert(BUILD_URL.to_owned(), api.url.expose().clone());
     let job = NewJob {
         release_id: previous.map_or_else(|| config.release_id.to_string(), |release| release.id.clone()),
         env,
-        meta: BTreeMap::from([(metadata::TYPE.to_owned(), BUILDER.to_owned())]),
+        meta: job.meta.into_iter().chain([(metadata::TYPE.to_owned(), BUILDER.to_owned())]).collect(),
         resources: resources(config.build_memory.or_else(default_memory), *previous),
         disable_log: true,
         partition: "background".to_owned(),

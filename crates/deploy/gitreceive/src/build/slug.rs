@@ -1,6 +1,6 @@
 //! Builds a slug with buildpacks and stores it as an artifact.
 
-use flynn_types::build::{BuildOrder, BuildResult, MIN_FILE_TIME};
+use flynn_types::build::{BuildOrder, BuildResult, KEEPS_WORKSPACE, MIN_FILE_TIME};
 use flynn_types::controller::{NewJob, Release, release_meta};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
 
@@ -37,6 +37,7 @@ pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(
     let min_time = rebuilt.map(|_| (MIN_FILE_TIME.to_owned(), chrono::Utc::now().timestamp().to_string()));
     let job = NewJob {
         env: min_time.into_iter().collect(),
+        meta: [(KEEPS_WORKSPACE.to_owned(), "true".to_owned())].into(),
         artifact_ids: vec![stack.builder.to_string()],
         args: ["/usr/bin/flynn-system", "build"].map(str::to_owned).into(),
         ..NewJob::default()

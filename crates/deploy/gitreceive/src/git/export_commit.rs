@@ -78,6 +78,10 @@ impl<'a> GitLocation<'a> {
         Self { dir: Some(dir), objects: dir.join(".git/objects").display().to_string() }
     }
 
+    pub(crate) fn is_in_hook(&self) -> bool {
+        self.dir.is_none()
+    }
+
     /// Returns the first line of a commit's message.
     pub(crate) async fn subject(&self, commit: &str) -> String {
         self.git(&["log", "-1", "--format=%s", commit]).await.unwrap_or_default()

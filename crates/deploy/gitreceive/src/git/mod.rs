@@ -3,6 +3,7 @@
 pub(crate) mod export_commit;
 mod gate;
 pub(crate) mod http_backend;
+pub(crate) mod large_folders;
 pub(crate) mod pre_receive_hook;
 pub(crate) mod push_lock;
 pub(crate) mod ref_updates;

@@ -48,7 +48,7 @@ pub(super) async fn request(
 
     let origin = format!("{} {}", source.kind, source.location);
     let changes = Changes::for_git(&[(release_meta::COMMIT, &revision), (release_meta::SOURCE, &origin)]);
-    Ok(DeployRequest { app: app.clone(), revision, message, changes, source: tar })
+    Ok(DeployRequest { app: app.clone(), revision, message, changes, source: tar, large_folders: None })
 }
 
 fn pack(files: &[(&str, &str)], to: &Path) -> io::Result<()> {

@@ -60,6 +60,7 @@ impl Fixture {
             work: self.path("job/tmp"),
             buildpacks: self.path("buildpacks"),
             etc: self.path("etc"),
+            workspace: self.path("job/workspace"),
         }
     }
 

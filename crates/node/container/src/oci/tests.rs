@@ -13,6 +13,7 @@ fn spec() -> ContainerSpec {
         rootfs: "/run/flynn/mnt/host1-abc".into(),
         hostname: "abc".into(),
         netns: Some("/run/flynn/container/host1-abc/netns".into()),
+        upper_dir: None,
         host_pid: false,
         partition: "user".into(),
         limits: Limits::default(),

@@ -171,6 +171,7 @@ pub(crate) fn spec(id: &str, run_dir: &Path, rootfs: PathBuf, args: &[&str]) -> 
         rootfs,
         hostname: "box".into(),
         netns: None,
+        upper_dir: None,
         host_pid: false,
         partition: "user".into(),
         limits: Limits { memory_bytes: 256 << 20, ..Limits::default() },

@@ -10,11 +10,12 @@ use flynn_container::{ContainerSpec, Limits};
 use flynn_identity::{Caller, Right};
 use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
+use flynn_types::build::KEEPS_WORKSPACE;
 use flynn_types::error::with_causes;
 use flynn_types::host::{ActiveJob, ContainerConfig, Mountspec, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::{self, InitConfig};
-use flynn_volume::{IdMapping, Rootfs};
+use flynn_volume::{IdMapping, Rootfs, RootfsOptions};
 use futures_util::future::try_join_all;
 use tracing::info;
 
@@ -77,6 +78,7 @@ impl Runner {
             run_dir,
             user_namespace: root.mapped_volumes.and(user_namespace.cloned()),
             rootfs: root.path,
+            upper_dir: Some(root.upper),
             hostname: id.hostname().to_owned(),
             resolv_conf: netns.is_some().then(|| self.config.resolv_conf.clone()),
             netns,
@@ -110,9 +112,17 @@ impl Runner {
         mapping: Option<IdMapping>,
     ) -> Result<Rootfs, String> {
         let layers = try_join_all(job.job.mountspecs.iter().map(|spec| self.layer(spec))).await?;
+        let has_workspace = job.job.is_build() && job.job.meta(KEEPS_WORKSPACE) == "true";
+        let workspace_of = has_workspace.then(|| job.job.meta(metadata::APP).to_owned());
         let mounted = self
             .volumes
-            .mapped_rootfs(id, &layers, prepare::scratch_bytes(&job.job), self.mount_dir(id), mapping)
+            .rootfs_with(
+                id,
+                &layers,
+                prepare::scratch_bytes(&job.job),
+                self.mount_dir(id),
+                RootfsOptions { mapping, workspace_of },
+            )
             .await
             .map_err(|err| with_causes(&err))?;
         let overrides = self.config.bin_overrides.clone();

@@ -124,10 +124,11 @@ impl VolumeManager {
     }
 
     /// Unmounts unused layers (mounted again on demand) and snapshots (mounted by the next [`Self::open`]). For a
-    /// daemon that shuts down and will not restart soon.
+    /// daemon that shuts down and will not restart soon. Deletes the workspaces of builds.
     pub async fn unmount_idle(&self) -> Result<(), VolumeError> {
         self.run_operation(|inner| {
             inner.layers.unmount_idle();
+            inner.rootfs.workspaces.shrink_to(0);
             let records: Vec<_> = inner.volumes.lock().values().map(|e| e.record.clone()).collect();
             for record in records.iter().filter(|r| r.snapshot.is_some()) {
                 inner.provider(&record.provider)?.unmount(record)?;

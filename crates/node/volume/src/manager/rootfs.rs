@@ -8,7 +8,7 @@ use tracing::warn;
 use super::VolumeManager;
 use crate::error::RootfsError;
 use crate::layer::LayerGuard;
-use crate::rootfs::{IdMapping, Rootfs, RootfsTable};
+use crate::rootfs::{Rootfs, RootfsOptions, RootfsTable};
 
 impl VolumeManager {
     /// Creates `target` and mounts a job's root file system there: `layers`, bottom first, under a scratch space of
@@ -20,21 +20,26 @@ impl VolumeManager {
         scratch_bytes: u64,
         target: PathBuf,
     ) -> Result<Rootfs, RootfsError> {
-        self.mapped_rootfs(job, layers, scratch_bytes, target, None).await
+        self.rootfs_with(job, layers, scratch_bytes, target, RootfsOptions::default()).await
     }
 
-    /// Like [`Self::rootfs`], for a user namespace if the kernel can do that: see [`Rootfs::mapped_volumes`].
-    pub async fn mapped_rootfs(
+    /// Like [`Self::rootfs`], with options.
+    pub async fn rootfs_with(
         &self,
         job: &JobId,
         layers: &[LayerGuard],
         scratch_bytes: u64,
         target: PathBuf,
-        mapping: Option<IdMapping>,
+        options: RootfsOptions,
     ) -> Result<Rootfs, RootfsError> {
         let job = job.clone();
         let layers = layers.to_vec();
-        self.run_rootfs_operation(move |table| table.create(&job, &layers, scratch_bytes, &target, mapping)).await
+        self.run_rootfs_operation(move |table| table.create(&job, &layers, scratch_bytes, &target, options)).await
+    }
+
+    /// Deletes the workspaces of builds that are too old or take too much of the disk. Blocks.
+    pub fn prune_workspaces(&self) {
+        self.inner.rootfs.workspaces.prune();
     }
 
     /// The root file system that a job has, for example from before a restart.

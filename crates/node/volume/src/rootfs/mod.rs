@@ -4,6 +4,7 @@
 
 mod id_mapping;
 mod scratch;
+mod workspaces;
 
 use std::collections::HashMap;
 use std::fs;
@@ -12,8 +13,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flynn_types::build::WORKSPACE;
 use flynn_types::host::{VolumeEvent, VolumeEventKind, VolumeInfo, VolumeType};
-use flynn_types::id::JobId;
+use flynn_types::id::{JobId, is_path_safe};
 use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,7 @@ use crate::sys;
 pub use id_mapping::IdMapping;
 use id_mapping::MappedMounts;
 use scratch::ScratchImages;
+use workspaces::Workspaces;
 
 /// Maximum number of layers of one root file system (`OVL_MAX_STACK` in the kernel).
 pub(crate) const MAX_LAYERS: usize = 500;
@@ -49,6 +52,15 @@ pub struct Rootfs {
     pub mapped_volumes: Option<Vec<PathBuf>>,
 }
 
+/// The settings that only some root file systems need.
+#[derive(Clone, Debug, Default)]
+pub struct RootfsOptions {
+    /// For a user namespace, if the kernel can do that: see [`Rootfs::mapped_volumes`].
+    pub mapping: Option<IdMapping>,
+    /// The id of the app whose [`WORKSPACE`] the job gets, and leaves behind.
+    pub workspace_of: Option<String>,
+}
+
 /// `<job>.json`
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Plan {
@@ -61,6 +73,8 @@ struct Plan {
     /// Set if the layers are id-mapped: the volumes that are, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mapped_volumes: Option<Vec<PathBuf>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    workspace_of: Option<String>,
 }
 
 const PLAN_FORMAT: u32 = 1;
@@ -75,6 +89,7 @@ impl Plan {
             target: PathBuf::new(),
             layers: Vec::new(),
             mapped_volumes: None,
+            workspace_of: None,
         }
     }
 }
@@ -93,6 +108,7 @@ pub(crate) struct RootfsTable {
     dir: PathBuf,
     min_free_bytes: u64,
     scratch_images: ScratchImages,
+    pub(crate) workspaces: Workspaces,
     jobs: Mutex<HashMap<JobId, Slot>>,
     events: tokio::sync::broadcast::Sender<VolumeEvent>,
 }
@@ -135,6 +151,7 @@ impl RootfsTable {
         }
         Ok(Self {
             scratch_images: ScratchImages::new(dir.clone()),
+            workspaces: Workspaces::new(dir.join("workspaces")),
             dir,
             min_free_bytes,
             jobs: Mutex::new(jobs),
@@ -187,7 +204,7 @@ impl RootfsTable {
         layers: &[LayerGuard],
         scratch_bytes: u64,
         target: &Path,
-        mapping: Option<IdMapping>,
+        RootfsOptions { mapping, workspace_of }: RootfsOptions,
     ) -> Result<Rootfs, RootfsError> {
         if layers.is_empty() {
             return Err(RootfsError::NoLayers);
@@ -222,6 +239,7 @@ impl RootfsTable {
             target: target.to_owned(),
             layers: ids,
             mapped_volumes,
+            workspace_of: workspace_of.filter(|app| is_path_safe(app)),
         };
         let built = self.build(job, lowers, mapped, &plan);
         if let Err(err) = built {
@@ -282,20 +300,23 @@ impl RootfsTable {
         fs::write(&plan_path, json).map_err(RootfsError::io("write", &plan_path))?;
         let image = self.image_path(job);
         let scratch = self.mount_path(job);
-        let image_file = self.scratch_images.create(&image, plan.scratch_bytes)?;
-        let device =
-            sys::LoopDevice::attach(&image_file, false).map_err(RootfsError::io("attach a loop device to", &image))?;
         make_dir(&scratch)?;
-        mount::scratch_ext4(&device.path, &scratch).map_err(|err| RootfsError::Mount {
-            action: "mount scratch space at",
-            path: scratch.clone(),
-            reason: err.to_string(),
-        })?;
+        let has_workspace =
+            self.workspaces.take(plan, &image, &scratch).map_err(RootfsError::io("move a workspace to", &scratch))?;
+        if !has_workspace {
+            self.mount_new_scratch(&image, plan.scratch_bytes, &scratch)?;
+        }
+
         let upper = scratch.join(UPPER);
         let work = scratch.join(WORK);
         for dir in [&upper, &work] {
             fs::create_dir(dir).map_err(RootfsError::io("create directory", dir))?;
         }
+        if has_workspace {
+            fs::rename(scratch.join(WORKSPACE), upper.join(WORKSPACE))
+                .map_err(RootfsError::io("move a workspace to", &upper))?;
+        }
+
         let lowers = mapped.map_or(Ok(lowers), |mounts| mounts.attach(&scratch));
         let lowers = lowers.map_err(RootfsError::io("mount the mapped layers and volumes in", &scratch))?;
         // The root directory of an overlay has the attributes of the upper one.
@@ -310,6 +331,17 @@ impl RootfsTable {
         mounted.map_err(|err| RootfsError::Mount {
             action: "mount the root file system at",
             path: plan.target.clone(),
+            reason: err.to_string(),
+        })
+    }
+
+    fn mount_new_scratch(&self, image: &Path, size_bytes: u64, scratch: &Path) -> Result<(), RootfsError> {
+        let file = self.scratch_images.create(image, size_bytes)?;
+        let device =
+            sys::LoopDevice::attach(&file, false).map_err(RootfsError::io("attach a loop device to", image))?;
+        mount::scratch_ext4(&device.path, scratch).map_err(|err| RootfsError::Mount {
+            action: "mount scratch space at",
+            path: scratch.to_owned(),
             reason: err.to_string(),
         })
     }
@@ -339,7 +371,13 @@ impl RootfsTable {
             let _ = fs::remove_dir(&plan.target); // the caller may keep other files there
         }
         id_mapping::detach_all(&scratch);
-        if let Ok(dir) = mount::open_dir(&scratch.join(UPPER))
+
+        let is_kept = self.workspaces.keep(plan, &self.image_path(job), &scratch).unwrap_or_else(|err| {
+            warn!(job_id = %job, error = %err, "cannot keep the workspace of a build");
+            false
+        });
+        if !is_kept
+            && let Ok(dir) = mount::open_dir(&scratch.join(UPPER))
             && let Err(err) = sys::shut_down_ext4(std::os::fd::AsFd::as_fd(&dir))
         {
             debug!(job_id = %job, error = %err, "cannot shut down the scratch file system; unmounting will flush it");

@@ -5,4 +5,5 @@ mod rootfs;
 mod support;
 mod transfer;
 mod volumes;
+mod workspaces;
 mod zfs;

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use flynn_host_client::{AttachError, AttachReceiver, Client};
 use flynn_tasks::Backoff;
 use flynn_types::access::Action;
+use flynn_types::build::KEEPS_WORKSPACE;
 use flynn_types::controller::{
     App, Job, NewJob, ProcessType, Release, SHARES_VOLUMES, SYSTEM_PARTITION, Volume, number_job,
 };
@@ -232,7 +233,11 @@ impl JobPlan {
         }
         let mut hosts = hosts::all(api).await?;
         let memory = self.new.resources.0.get(&ResourceType::Memory).and_then(|memory| memory.request.or(memory.limit));
-        scheduler::rank(api, &mut hosts, memory.unwrap_or(0)).await;
+        let mut workspace_host = None;
+        if self.new.meta.contains_key(KEEPS_WORKSPACE) {
+            workspace_host = store::job::host_of_last_build(&mut *api.sql().await?, self.app.uuid()?).await?;
+        }
+        scheduler::rank(api, &mut hosts, memory.unwrap_or(0), workspace_host.as_deref()).await;
         Ok(hosts)
     }
 
