@@ -124,7 +124,7 @@ fn peer(dir: &Path) -> anyhow::Result<Server> {
         server {{ listen 127.0.0.1:{port}; root {}; location / {{ dav_methods PUT DELETE; }} }}",
         files.display()
     );
-    let running = nginx(dir, "nginx", &inside)?;
+    let running = nginx(dir, "nginx", 1, &inside)?;
     Server::ready(port, Some(files.join("file")), running)
 }
 

@@ -133,7 +133,7 @@ pub(crate) async fn beat(url: &str, first: usize, step: usize) -> anyhow::Result
 }
 
 /// Seconds of processor time of each host's daemon.
-fn cpu_times(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
+pub(crate) fn cpu_times(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
     let hosts = cluster.hosts().map(|host| {
         let HostState::Running(pids) = host.state() else { anyhow::bail!("{} has no daemon", host.id()) };
         let mut ticks = 0.0;

@@ -7,28 +7,24 @@ use flynn_types::controller::App;
 
 use crate::table::{Series, Table};
 
-const DRAINS: usize = 20;
 /// The routers of the clients, each of which sends up to 100 requests per second.
 pub(crate) const CLIENTS: [usize; 7] = [0, 1, 2, 0, 1, 2, 0];
 
-/// Each round is one loss of power.
+/// Each round is two drains and one loss of power.
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() })?;
     let shop = platform.start_shop(&Platform::image("slugrunner")?, 3)?;
 
+    let drains = 2 * rounds;
     let started_at = std::time::Instant::now();
-    let (planned, load) = under_load_via(&platform, &CLIENTS, "shop", || pauses(&platform, &shop, DRAINS, drain));
-    table.bound(
-        &format!("drain of the primary's host: pause of writes, median of {DRAINS}, s"),
-        planned?.median(),
-        1.0,
-    );
+    let (planned, load) = under_load_via(&platform, &CLIENTS, "shop", || pauses(&platform, &shop, drains, drain));
+    table.bound_median(&format!("drain of the primary's host: pause of writes, median of {drains}, s"), &planned?, 0.5);
     table.failed_requests(&load, started_at.elapsed());
 
     let unplanned = pauses(&platform, &shop, rounds, cut_power)?;
     table.note(
         &format!("loss of the primary's host: pause of writes, median of {rounds}, s"),
-        &format!("{:.2}", unplanned.median()),
+        &unplanned.spread(),
         "-",
     );
     table.bound("the same, 99th percentile, s", unplanned.quantile(0.99), 8.0);

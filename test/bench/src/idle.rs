@@ -7,10 +7,13 @@ use flynn_harness::HostState;
 use flynn_scenarios::Platform;
 
 use crate::memory::rollup;
-use crate::table::Table;
+use crate::table::{Series, Table};
 
-/// How long the idle platform is watched.
-const MEASUREMENT_DURATION: Duration = Duration::from_secs(30);
+/// Connections and memory of the bootstrap are given back within this time.
+const SETTLE_DELAY: Duration = Duration::from_secs(80);
+/// The idle platform is watched for this many minutes.
+const MINUTES: u32 = 3;
+const SAMPLE_DURATION: Duration = Duration::from_secs(60);
 
 /// Keyed by pid and start time, because pids are reused.
 type Processes = BTreeMap<(i32, u64), Process>;
@@ -34,20 +37,28 @@ struct Row {
 }
 
 pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<()> {
-    let before = processes(platform)?;
-    std::thread::sleep(MEASUREMENT_DURATION); // the time that is measured over
-    let after = processes(platform)?;
-    let per_second = f64::from(u32::try_from(rustix::param::clock_ticks_per_second())?);
-    let share = |ticks: f64| ticks / per_second / MEASUREMENT_DURATION.as_secs_f64() * 100.0;
-    let (mut memory, mut cpu) = (0.0, 0.0);
-    for (name, row) in rows(&before, &after) {
-        memory += row.memory;
-        cpu += share(row.ticks);
-        let text = format!("{:.1} MB, {:.2} % of a core", row.memory, share(row.ticks));
+    let percent_of_a_tick = 100.0 / rustix::param::clock_ticks_per_second() as f64 / SAMPLE_DURATION.as_secs_f64();
+    platform.get("dashboard", "/")?;
+    std::thread::sleep(SETTLE_DELAY);
+
+    let first = processes(platform)?;
+    let mut last = first.clone();
+    let [mut memory, mut cpu] = <[Series; 2]>::default();
+    for _ in 0..MINUTES {
+        std::thread::sleep(SAMPLE_DURATION);
+        let before = std::mem::replace(&mut last, processes(platform)?);
+        let rows = rows(&before, &last);
+        memory.push(rows.values().map(|row| row.memory).sum());
+        cpu.push(rows.values().map(|row| row.ticks * percent_of_a_tick).sum());
+    }
+
+    for (name, row) in rows(&first, &last) {
+        let text =
+            format!("{:.1} MB, {:.2} % of a core", row.memory, row.ticks * percent_of_a_tick / f64::from(MINUTES));
         table.note(&format!("idle: {name} ({})", row.count), &text, "-");
     }
-    table.bound("idle platform, MB PSS", memory, 200.0);
-    table.bound("idle platform, % of a core", cpu, 2.0);
+    table.bound_median("idle platform, MB PSS", &memory, 120.0);
+    table.bound_median("idle platform, % of a core", &cpu, 1.0);
     Ok(())
 }
 

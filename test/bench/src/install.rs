@@ -3,22 +3,44 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use flynn_scenarios::{CHANGE_TIMEOUT, Servers, under_load_via, while_writing};
+use flynn_scenarios::{CHANGE_TIMEOUT, Load, Servers, under_load_via, while_writing};
 
 use crate::failover::CLIENTS;
-use crate::table::Table;
+use crate::table::{Series, Table};
 
 const FIRST: &str = "v20270101.0";
 const SECOND: &str = "v20270201.0";
 
-pub(crate) fn measure(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    install(1, 60.0, table)?.platform.cluster.down()?;
-    let servers = install(3, 90.0, table)?;
-    update(&servers, table)?;
-    servers.platform.cluster.down()
+/// A round takes minutes.
+const MAX_ROUNDS: usize = 3;
+
+#[derive(Default)]
+struct Updates {
+    times: Series,
+    pauses: Series,
+    load: Load,
+    total_time: Duration,
 }
 
-fn install(hosts: usize, limit: f64, table: &mut Table) -> anyhow::Result<Servers> {
+pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let [mut one, mut three] = <[Series; 2]>::default();
+    let mut updates = Updates::default();
+    for _ in 0..rounds.min(MAX_ROUNDS) {
+        install(1, &mut one)?.platform.cluster.down()?;
+        let servers = install(3, &mut three)?;
+        update(&servers, &mut updates)?;
+        servers.platform.cluster.down()?;
+    }
+
+    table.bound_median("bundle to a healthy cluster of 1, s", &one, 60.0);
+    table.bound_median("bundle to a healthy cluster of 3, s", &three, 90.0);
+    table.bound_median("update of three hosts, s", &updates.times, 180.0);
+    table.failed_requests(&updates.load, updates.total_time);
+    table.bound_median("sum of an update's pauses of writes above 0.25 s, s", &updates.pauses, 1.5);
+    Ok(())
+}
+
+fn install(hosts: usize, times: &mut Series) -> anyhow::Result<Servers> {
     let servers = Servers::boot(hosts)?;
     servers.release(FIRST)?;
     // Writing the release back would slow the servers' disk down.
@@ -30,11 +52,11 @@ fn install(hosts: usize, limit: f64, table: &mut Table) -> anyhow::Result<Server
         installers.into_iter().try_for_each(|installer| installer.join().expect("no panic").map(drop))
     })?;
     servers.bootstrap()?;
-    table.bound(&format!("bundle to a healthy cluster of {hosts}, s"), started_at.elapsed().as_secs_f64(), limit);
+    times.push(started_at.elapsed().as_secs_f64());
     Ok(servers)
 }
 
-fn update(servers: &Servers, table: &mut Table) -> anyhow::Result<()> {
+fn update(servers: &Servers, updates: &mut Updates) -> anyhow::Result<()> {
     let platform = &servers.platform;
     servers.wait_for_one_version()?;
     let shop = servers.start_shop()?;
@@ -50,9 +72,11 @@ fn update(servers: &Servers, table: &mut Table) -> anyhow::Result<()> {
     let elapsed = started_at.elapsed();
     output?;
     ensure!(writes.lost(platform, &shop)?.is_empty(), "the update lost writes");
-    table.bound("update of three hosts, s", elapsed.as_secs_f64(), 180.0);
-    table.failed_requests(&load, elapsed);
-    let paused = format!("sum of {} pauses of writes above 0.25 s, s", writes.pauses.len());
-    table.bound(&paused, writes.pauses.iter().sum::<Duration>().as_secs_f64(), 2.0);
+
+    updates.times.push(elapsed.as_secs_f64());
+    updates.pauses.push(writes.pauses.iter().sum::<Duration>().as_secs_f64());
+    updates.load.succeeded += load.succeeded;
+    updates.load.failed.extend(load.failed);
+    updates.total_time += elapsed;
     Ok(())
 }

@@ -17,6 +17,8 @@ use crate::table::{Series, Table};
 /// Jobs started at once.
 const MANY: usize = 50;
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+/// The kernel removes a container's namespaces in the background, which would count against the next start.
+const REST_INTERVAL: Duration = Duration::from_millis(250);
 
 /// From `PUT /host/jobs` to *running*, compared with `runc run --detach` of the same root file system.
 pub(crate) fn one_at_a_time(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
@@ -29,16 +31,19 @@ pub(crate) fn one_at_a_time(rounds: usize, table: &mut Table) -> anyhow::Result<
     let (mut ours, mut theirs) = (Series::default(), Series::default());
     for round in 0..rounds + 2 {
         let job = idle_job(&host, &artifact)?;
+        std::thread::sleep(REST_INTERVAL);
         let time = runtime().block_on(start(&client, std::slice::from_ref(&job)))?;
+        runtime().block_on(client.stop_job(&job.id))?;
+
+        std::thread::sleep(REST_INTERVAL);
         let peer = bundle.start()?;
         // The first rounds warm caches on both sides.
         if round >= 2 {
             ours.push_ms(time);
             theirs.push_ms(peer);
         }
-        runtime().block_on(client.stop_job(&job.id))?;
     }
-    table.compare("job start, ms", &ours, "runc", &theirs, 1.5);
+    table.compare("job start, ms", &ours, "runc", &theirs, 0.8);
     cluster.down()
 }
 

@@ -21,6 +21,8 @@ mod fixture;
 mod idle;
 mod install;
 mod jobs;
+mod languages;
+mod large_cluster;
 mod logs;
 mod many_jobs;
 mod memory;
@@ -30,6 +32,7 @@ mod people;
 mod platform;
 mod poll;
 mod push;
+mod ratio;
 mod recovery;
 mod router;
 mod scheduler;
@@ -59,10 +62,7 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, databases, backups, recovery, cold-start,
-    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, people, dashboard, router, or its parts:
-    /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
-    /// dockerfiles
+    /// Only the benchmarks with these names, which docs/performance.md has above each table
     only: Vec<String>,
 }
 
@@ -84,6 +84,9 @@ const ALL: &[(&str, Measurement)] = &[
     ("cold-start", many_jobs::cold_start),
     ("thousand", many_jobs::thousand),
     ("push", push::measure),
+    ("languages", languages::measure),
+    ("layer-cache", dockerfiles::rebuild),
+    ("large-cluster", large_cluster::measure),
     ("controller", controller::measure),
     ("scheduler", scheduler::measure),
     ("blobstore", blobstore::measure),
@@ -96,6 +99,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("router-http", router::http),
     ("router-tls", router::tls),
     ("router-http2", router::http2),
+    ("router-workers", router::two_workers),
     ("router-changes", router::changes),
     ("router-thousands", router::thousands),
 ];

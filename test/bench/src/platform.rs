@@ -30,7 +30,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         last = Some(platform);
     }
     let platform = last.context("at least one round")?;
-    table.bound("bootstrap of one node to healthy, s", bootstraps.median(), 15.0);
+    table.bound_median("bootstrap of one node to healthy, s", &bootstraps, 15.0);
     idle::measure(&platform, table)?;
     scale(&platform, rounds, table)?;
     deploy(&platform, rounds, table)?;
@@ -58,7 +58,7 @@ fn scale(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Resul
         }
         platform.scale(&app, &release, "web", 0)?;
     }
-    table.bound("scale web=1 to the first answer, s", times.median(), 1.0);
+    table.bound_median("scale web=1 to the first answer, s", &times, 1.0);
     Ok(())
 }
 
@@ -74,6 +74,6 @@ fn deploy(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Resu
         anyhow::ensure!(status == "complete", "the deployment ended as {status}");
         times.push(started_at.elapsed().as_secs_f64());
     }
-    table.bound("deploy of a new release, one instance, s", times.median(), 3.0);
+    table.bound_median("deploy of a new release, one instance, s", &times, 3.0);
     Ok(())
 }

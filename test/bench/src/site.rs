@@ -16,6 +16,14 @@ pub(crate) struct Site<'a> {
     pub(crate) dir: PathBuf,
 }
 
+/// In seconds.
+pub(crate) struct PushTimes {
+    /// From the start of the push until the app serves the new code.
+    pub(crate) answer: f64,
+    pub(crate) end: f64,
+    pub(crate) build: f64,
+}
+
 impl<'a> Site<'a> {
     pub(crate) fn new(platform: &'a Platform, user: &'a User<'a>, name: &'a str) -> anyhow::Result<Self> {
         let dir = platform.cluster.dir().join(name);
@@ -33,8 +41,8 @@ impl<'a> Site<'a> {
         Ok(text)
     }
 
-    /// Returns the seconds until the app serves `content`, and the seconds that the build took.
-    pub(crate) fn push(&self, content: &str) -> anyhow::Result<(f64, f64)> {
+    /// Pushes a page with this content.
+    pub(crate) fn push(&self, content: &str) -> anyhow::Result<PushTimes> {
         self.run(&format!("echo {content} >index.html; git add -A; git commit -qm {content}"))?;
         let started_at = Instant::now();
         // The push goes on after the first answer: it stops the old job and stores the repository.
@@ -45,7 +53,8 @@ impl<'a> Site<'a> {
             let output = push.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             answered.map(|()| (output, total))
         })?;
-        Ok((total, build_seconds(&output).with_context(|| format!("no time of the build in:\n{output}"))?))
+        let build = build_seconds(&output).with_context(|| format!("no time of the build in:\n{output}"))?;
+        Ok(PushTimes { answer: total, end: started_at.elapsed().as_secs_f64(), build })
     }
 }
 

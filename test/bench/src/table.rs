@@ -1,9 +1,11 @@
 //! The table at the end, and the statistics in it.
 
 use std::fmt::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flynn_scenarios::Load;
+
+use crate::ratio::Ratio;
 
 const HEADINGS: [&str; 5] = ["Measurement", "Flynn", "Compared with", "Ratio", "Goal and result"];
 
@@ -35,11 +37,21 @@ impl Series {
         self.quantile(0.5)
     }
 
-    fn spread(&self) -> String {
-        if let [only] = self.0[..] {
-            return format!("{only:.1}");
-        }
-        format!("{:.1} ({:.1} to {:.1})", self.median(), self.quantile(0.0), self.quantile(1.0))
+    /// Returns the median, with the lowest and the highest value.
+    pub(crate) fn spread(&self) -> String {
+        let digits = match self.median() {
+            ..10.0 => 2,
+            ..1000.0 => 1,
+            _ => 0,
+        };
+        let [median, low, high] = [0.5, 0.0, 1.0].map(|share| format!("{:.digits$}", self.quantile(share)));
+        if self.0.len() == 1 { median } else { format!("{median} ({low} to {high})") }
+    }
+
+    /// Adds the seconds that `work` takes.
+    pub(crate) fn time<T>(&mut self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let started_at = Instant::now();
+        work().inspect(|_| self.push(started_at.elapsed().as_secs_f64()))
     }
 }
 
@@ -52,36 +64,40 @@ pub(crate) struct Table {
 impl Table {
     /// A comparison of times or amounts where less is better; `limit` is the largest allowed ratio to the peer.
     pub(crate) fn compare(&mut self, what: &str, ours: &Series, peer: &str, theirs: &Series, limit: f64) {
-        let ratio = ours.median() / theirs.median();
-        let verdict = if ratio <= limit { "ok" } else { "MISSED" };
+        let ratio = Ratio::of(&ours.0, &theirs.0);
+        let verdict = ratio.verdict(|ratio| ratio <= limit);
         self.rows.push([
             what.to_owned(),
             ours.spread(),
             format!("{peer} {}", theirs.spread()),
-            format!("{ratio:.2} ×"),
+            ratio.to_string(),
             format!("≤ {limit} × {verdict}"),
         ]);
     }
 
     /// A comparison of rates where more is better; `goal` is the smallest allowed ratio to the peer, if there is one.
     pub(crate) fn compare_rate(&mut self, what: &str, ours: &Series, peer: &str, theirs: &Series, goal: Option<f64>) {
-        let ratio = ours.median() / theirs.median();
-        let verdict = goal.map(|goal| format!("≥ {goal} × {}", if ratio >= goal { "ok" } else { "MISSED" }));
+        let ratio = Ratio::of(&ours.0, &theirs.0);
+        let verdict = goal.map(|goal| format!("≥ {goal} × {}", ratio.verdict(|ratio| ratio >= goal)));
         self.rows.push([
             what.to_owned(),
             ours.spread(),
             format!("{peer} {}", theirs.spread()),
-            format!("{ratio:.2} ×"),
+            ratio.to_string(),
             verdict.unwrap_or_else(|| "-".to_owned()),
         ]);
     }
 
     /// A figure with a limit of its own.
     pub(crate) fn bound(&mut self, what: &str, ours: f64, limit: f64) {
-        let verdict = if ours <= limit { "ok" } else { "MISSED" };
+        self.bound_median(what, &Series(vec![ours]), limit);
+    }
+
+    pub(crate) fn bound_median(&mut self, what: &str, ours: &Series, limit: f64) {
+        let verdict = if ours.median() <= limit { "ok" } else { "MISSED" };
         self.rows.push([
             what.to_owned(),
-            format!("{ours:.2}"),
+            ours.spread(),
             "-".to_owned(),
             "-".to_owned(),
             format!("≤ {limit} {verdict}"),

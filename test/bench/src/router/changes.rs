@@ -39,7 +39,7 @@ pub(crate) fn visible(table: &mut Table) -> anyhow::Result<()> {
         };
         write_routes(&file, &routes(0))?;
         let (http, https) = (free_port()?, free_port()?);
-        let _router = router(dir.path(), &file, http, https)?;
+        let _router = router(dir.path(), &file, 1, http, https)?;
         let mut client =
             wait_until(Duration::from_secs(20), "the router listens", || TcpStream::connect(("127.0.0.1", http)))?;
         let mut times = Series::default();
@@ -68,7 +68,7 @@ pub(crate) fn visible(table: &mut Table) -> anyhow::Result<()> {
 pub(crate) fn under_load(testbed: &Testbed, table: &mut Table) -> anyhow::Result<()> {
     let proxy = testbed.proxies.last().context("ours is the last")?;
     let url = proxy.url(false, "/100");
-    let run = || Load::KeepAlive.run(&url, proxy.process(), SECONDS, &testbed.dir);
+    let run = || Load::KeepAlive.run(&url, &proxy.processes(), SECONDS, &testbed.dir);
     testbed.change_routes(&others(1000))?;
     let quiet = run()?;
     let stop = AtomicBool::new(false);

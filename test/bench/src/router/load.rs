@@ -31,15 +31,16 @@ pub(crate) struct Run {
 }
 
 impl Load {
-    /// Loads an address for this many seconds, and looks at the processor time of `process`.
-    pub(crate) fn run(self, url: &str, process: u32, seconds: u32, dir: &Path) -> anyhow::Result<Run> {
-        let before = cpu_seconds(process)?;
+    /// Loads an address for this many seconds, and looks at the processor time of `processes`.
+    pub(crate) fn run(self, url: &str, processes: &[u32], seconds: u32, dir: &Path) -> anyhow::Result<Run> {
+        let cpu_time = || processes.iter().copied().map(cpu_seconds).sum::<anyhow::Result<f64>>();
+        let before = cpu_time()?;
         let (mut run, count) = match self {
             Self::KeepAlive => wrk(url, seconds, &[])?,
             Self::NewConnections => wrk(url, seconds, &["-H", "Connection: close"])?,
             Self::Http2 => h2load(url, seconds, dir)?,
         };
-        run.cpu_us = (cpu_seconds(process)? - before) * 1e6 / count;
+        run.cpu_us = (cpu_time()? - before) * 1e6 / count;
         Ok(run)
     }
 }

@@ -1,37 +1,38 @@
-//! Compares the router with nginx and HAProxy from Debian: one worker each, the same headers, the same backend, in turns.
+//! Compares the router with nginx and HAProxy from Debian: as many workers, the same headers, the same backend, in turns.
 //!
-//! Every case prints requests per second, the 50th and 99th percentile and processor time per request. Goals are the
-//! router's own; HAProxy is shown for comparison.
+//! Every case prints requests per second, the 50th and 99th percentile and processor time per request.
 
 mod changes;
+mod cores;
 pub(crate) mod load;
 mod memory;
 pub(crate) mod testbed;
 mod thousands;
 
 use anyhow::ensure;
+use cores::Cores;
 use load::{Load, Run};
 use testbed::{Proxy, Testbed};
 
 use crate::table::{Series, Table};
 
 /// Seconds of each run.
-const SECONDS: u32 = 4;
+const SECONDS: u32 = 2;
 
-/// Name, load, target, and the goal as a multiple of nginx's rate.
-type Case = (&'static str, Load, Target, Option<f64>);
+/// Name, load and target.
+type Case = (&'static str, Load, Target);
 
 const HTTP: [Case; 2] = [
-    ("HTTP, 100 B", Load::KeepAlive, Target { tls: false, path: "/100" }, Some(1.0)),
-    ("HTTP, 10 KB", Load::KeepAlive, Target { tls: false, path: "/10k" }, Some(1.0)),
+    ("HTTP, 100 B", Load::KeepAlive, Target { tls: false, path: "/100" }),
+    ("HTTP, 10 KB", Load::KeepAlive, Target { tls: false, path: "/10k" }),
 ];
 const TLS: [Case; 2] = [
-    ("HTTPS, 100 B", Load::KeepAlive, Target { tls: true, path: "/100" }, Some(0.95)),
-    ("new TLS connections", Load::NewConnections, Target { tls: true, path: "/100" }, Some(0.9)),
+    ("HTTPS, 100 B", Load::KeepAlive, Target { tls: true, path: "/100" }),
+    ("new TLS connections", Load::NewConnections, Target { tls: true, path: "/100" }),
 ];
 const HTTP2: [Case; 2] = [
-    ("HTTP/2, 100 B", Load::Http2, Target { tls: true, path: "/100" }, None),
-    ("HTTP/2, 10 KB", Load::Http2, Target { tls: true, path: "/10k" }, None),
+    ("HTTP/2, 100 B", Load::Http2, Target { tls: true, path: "/100" }),
+    ("HTTP/2, 10 KB", Load::Http2, Target { tls: true, path: "/10k" }),
 ];
 
 struct Target {
@@ -44,15 +45,19 @@ pub(crate) fn idle_websockets(_: usize, table: &mut Table) -> anyhow::Result<()>
 }
 
 pub(crate) fn http(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    compare(&HTTP, rounds, table)
+    compare(&HTTP, 1, rounds, table)
 }
 
 pub(crate) fn tls(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    compare(&TLS, rounds, table)
+    compare(&TLS, 1, rounds, table)
 }
 
 pub(crate) fn http2(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    compare(&HTTP2, rounds, table)
+    compare(&HTTP2, 1, rounds, table)
+}
+
+pub(crate) fn two_workers(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    compare(&[("two workers, HTTP, 100 B", Load::KeepAlive, Target { tls: false, path: "/100" })], 2, rounds, table)
 }
 
 pub(crate) fn changes(_: usize, table: &mut Table) -> anyhow::Result<()> {
@@ -64,17 +69,23 @@ pub(crate) fn thousands(rounds: usize, table: &mut Table) -> anyhow::Result<()> 
     thousands::measure(&Testbed::start()?, rounds, table)
 }
 
-fn compare(cases: &[Case], rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let testbed = Testbed::start()?;
-    for (name, load, target, goal) in cases {
+fn compare(cases: &[Case], workers: usize, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let cores = Cores::divide(workers)?;
+    let testbed = Testbed::with_workers(workers)?;
+    for process in testbed.proxies.iter().flat_map(Proxy::processes) {
+        cores.pin_proxy(process)?;
+    }
+
+    for (name, load, target) in cases {
         let mut results: Vec<Results> = testbed.proxies.iter().map(|_| Results::default()).collect();
-        for _ in 0..rounds.min(5) {
-            for (proxy, results) in testbed.proxies.iter().zip(&mut results) {
+        for round in 0..rounds {
+            // Each round begins with another proxy.
+            for (index, proxy) in testbed.proxies.iter().enumerate().cycle().skip(round).take(testbed.proxies.len()) {
                 let url = proxy.url(target.tls, target.path);
-                results.push(&load.run(&url, proxy.process(), SECONDS, &testbed.dir)?)?;
+                results[index].push(&load.run(&url, &proxy.processes(), SECONDS, &testbed.dir)?)?;
             }
         }
-        report(table, name, &testbed.proxies, &results, *goal);
+        report(table, name, &testbed.proxies, &results);
     }
     Ok(())
 }
@@ -103,11 +114,12 @@ impl Results {
 }
 
 /// Ours is the last proxy.
-fn report(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results], goal: Option<f64>) {
+fn report(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results]) {
     let Some((ours, others)) = results.split_last() else { return };
     for (proxy, theirs) in proxies.iter().zip(others) {
-        let goal = goal.filter(|_| proxy.name == "nginx");
+        let goal = Some(if proxy.name == "nginx" { 1.2 } else { 1.0 });
         table.compare_rate(&format!("{name}: requests per second"), &ours.rate, proxy.name, &theirs.rate, goal);
+        table.compare(&format!("{name}: p99, ms"), &ours.p99, proxy.name, &theirs.p99, 1.0);
         let theirs = format!("{} {}", proxy.name, theirs.latencies());
         table.note(&format!("{name}: p50 / p99, CPU per request"), &ours.latencies(), &theirs);
     }

@@ -36,9 +36,9 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     /// A router of ours with these routes.
-    pub(crate) fn ours(dir: &Path, routes: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn ours(dir: &Path, routes: &Path, workers: usize) -> anyhow::Result<Self> {
         let (http, https) = (free_port()?, free_port()?);
-        Ok(Self { name: "flynn", http, https, running: router(dir, routes, http, https)? })
+        Ok(Self { name: "flynn", http, https, running: router(dir, routes, workers, http, https)? })
     }
 
     /// Uses a host name, so that clients send SNI.
@@ -57,11 +57,16 @@ impl Proxy {
         self.http
     }
 
-    /// The process that works: nginx's is a child of the one that was started.
+    /// The first of [`Self::processes`].
     pub(crate) fn process(&self) -> u32 {
+        self.processes()[0]
+    }
+
+    /// The processes that work: nginx's are children of the one that was started.
+    pub(crate) fn processes(&self) -> Vec<u32> {
         let pid = self.running.0.id();
         let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
-        children.split_whitespace().next().and_then(|child| child.parse().ok()).unwrap_or(pid)
+        if children.is_empty() { vec![pid] } else { children.split_whitespace().flat_map(str::parse).collect() }
     }
 }
 
@@ -78,13 +83,17 @@ pub(crate) struct Testbed {
 
 impl Testbed {
     pub(crate) fn start() -> anyhow::Result<Self> {
+        Self::with_workers(1)
+    }
+
+    pub(crate) fn with_workers(workers: usize) -> anyhow::Result<Self> {
         let temporary = tempfile::tempdir()?;
         let dir = temporary.path().to_owned();
         prepare(&dir)?;
         let (backend, websockets) = (free_port()?, free_port()?);
         let files =
             format!("server {{ listen 127.0.0.1:{backend}; root {}/www; open_file_cache max=8; }}", dir.display());
-        let nginx_backend = nginx(&dir, "backend", &files)?;
+        let nginx_backend = nginx(&dir, "backend", 1, &files)?;
         let echo =
             Command::new(example("backend")?).args(["echo", &websockets.to_string()]).stdout(Stdio::null()).spawn();
         let echo = ChildGuard(echo.context("start the backend of WebSockets: script/bench builds it")?);
@@ -99,11 +108,22 @@ impl Testbed {
             _dir: temporary,
         };
         this.change_routes(&[])?;
-        this.proxies = vec![this.nginx()?, this.haproxy()?, Proxy::ours(&this.dir, &this.routes)?];
+        this.proxies =
+            vec![this.nginx(workers)?, this.haproxy(workers)?, Proxy::ours(&this.dir, &this.routes, workers)?];
         let ports = this.proxies.iter().flat_map(|proxy| [proxy.http, proxy.https]).chain([backend, websockets]);
         for port in ports {
             wait_until(START_TIMEOUT, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))
                 .with_context(|| std::fs::read_to_string(this.dir.join("log")).unwrap_or_default())?;
+        }
+
+        // A port is open before the workers behind it exist.
+        for proxy in &this.proxies {
+            let mut curl = Command::new("curl");
+            anyhow::ensure!(
+                curl.args(["-f", &proxy.url(false, "/100")]).output()?.status.success(),
+                "{} fails",
+                proxy.name
+            );
         }
         Ok(this)
     }
@@ -122,7 +142,7 @@ impl Testbed {
         write_routes(&self.routes, &serde_json::json!({"routes": routes, "services": services}))
     }
 
-    fn nginx(&self) -> anyhow::Result<Proxy> {
+    fn nginx(&self, workers: usize) -> anyhow::Result<Proxy> {
         let (http, https) = (free_port()?, free_port()?);
         let backend = self.backend;
         let websockets = self.websockets;
@@ -131,20 +151,20 @@ impl Testbed {
             "upstream files {{ server 127.0.0.1:{backend}; keepalive 256; keepalive_requests 1000000000; }}
             ssl_protocols TLSv1.2 TLSv1.3;
             ssl_certificate {dir}/cert.pem; ssl_certificate_key {dir}/key.pem;
-            proxy_http_version 1.1;
+            proxy_http_version 1.1; proxy_buffers 8 16k; ssl_session_cache shared:sessions:10m;
             server {{
-                listen 127.0.0.1:{http}; listen 127.0.0.1:{https} ssl http2;
-                location / {{ proxy_pass http://files; proxy_set_header Connection \"\"; {HEADERS} }}
+                listen 127.0.0.1:{http} reuseport; listen 127.0.0.1:{https} ssl http2 reuseport;
+                location / {{ proxy_pass http://files; proxy_buffer_size 16k; proxy_set_header Connection \"\"; {HEADERS} }}
                 location /socket/ {{
                     proxy_pass http://127.0.0.1:{websockets}; proxy_read_timeout 600;
                     proxy_set_header Connection upgrade; proxy_set_header Upgrade $http_upgrade; {HEADERS}
                 }}
             }}"
         );
-        Ok(Proxy { name: "nginx", http, https, running: nginx(&self.dir, "nginx", &inside)? })
+        Ok(Proxy { name: "nginx", http, https, running: nginx(&self.dir, "nginx", workers, &inside)? })
     }
 
-    fn haproxy(&self) -> anyhow::Result<Proxy> {
+    fn haproxy(&self, workers: usize) -> anyhow::Result<Proxy> {
         let (http, https) = (free_port()?, free_port()?);
         let backend = self.backend;
         let websockets = self.websockets;
@@ -152,7 +172,7 @@ impl Testbed {
         let connections = connections()?;
         let config = format!(
             "global
-    nbthread 1
+    nbthread {workers}
     maxconn {connections}
 defaults
     mode http
@@ -185,10 +205,9 @@ backend sockets
     }
 }
 
-/// Starts a router with one worker.
-pub(crate) fn router(dir: &Path, routes: &Path, http: u16, https: u16) -> anyhow::Result<ChildGuard> {
+pub(crate) fn router(dir: &Path, routes: &Path, workers: usize, http: u16, https: u16) -> anyhow::Result<ChildGuard> {
     let mut command = Command::new(program("flynn-system")?);
-    command.args(["router", "--workers", "1", "--routes"]).arg(routes);
+    command.args(["router", "--workers", &workers.to_string(), "--routes"]).arg(routes);
     for (name, port) in [("--http-port", http), ("--https-port", https), ("--api-port", free_port()?)] {
         command.args([name, &port.to_string()]);
     }
@@ -236,14 +255,14 @@ pub(crate) fn prepare(dir: &Path) -> anyhow::Result<()> {
     Ok(std::fs::write(dir.join("pair.pem"), pair)?)
 }
 
-/// Starts an nginx with one worker, which is root: other users may not see into the directory of this checkout.
-pub(crate) fn nginx(dir: &Path, name: &str, inside: &str) -> anyhow::Result<ChildGuard> {
+/// Starts an nginx whose workers are root: other users may not see into the directory of this checkout.
+pub(crate) fn nginx(dir: &Path, name: &str, workers: usize, inside: &str) -> anyhow::Result<ChildGuard> {
     let run_dir = dir.join(name);
     std::fs::create_dir(&run_dir)?;
     let run_dir = run_dir.display();
     let connections = 2 * connections()?;
     let config = format!(
-        "user root; worker_processes 1; daemon off; pid {run_dir}/pid; error_log {run_dir}/log;
+        "user root; worker_processes {workers}; daemon off; pid {run_dir}/pid; error_log {run_dir}/log;
         events {{ worker_connections {connections}; }}
         http {{
             access_log off; keepalive_requests 1000000000; keepalive_timeout 600;

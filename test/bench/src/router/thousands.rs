@@ -42,7 +42,7 @@ impl Site {
         let routes = routes.collect::<anyhow::Result<Vec<_>>>()?;
         let file = testbed.dir.join(format!("{count}.json"));
         write(&file, &routes, testbed.backend)?;
-        let proxy = Proxy::ours(&testbed.dir, &file)?;
+        let proxy = Proxy::ours(&testbed.dir, &file, 1)?;
         let this = Self { proxy, file, routes };
         wait_until(START_TIMEOUT, "the routes are served", || this.status().map_err(|err| err.to_string()))?;
         Ok(this)
@@ -88,9 +88,9 @@ pub(crate) fn measure(testbed: &Testbed, rounds: usize, table: &mut Table) -> an
     let (small, large) = (resident_kb(&one.proxy)?, resident_kb(&many.proxy)?);
     for (name, load, tls) in LOADS {
         let mut results = [Results::default(), Results::default()];
-        for _ in 0..rounds.min(5) {
+        for _ in 0..rounds {
             for (site, results) in [&*one, &*many].into_iter().zip(&mut results) {
-                let run: Run = load.run(&site.proxy.local_url(tls), site.proxy.process(), SECONDS, &testbed.dir)?;
+                let run: Run = load.run(&site.proxy.local_url(tls), &site.proxy.processes(), SECONDS, &testbed.dir)?;
                 results.push(&run)?;
             }
         }
