@@ -10,7 +10,7 @@ use crate::{Node, Platform, User};
 
 const SIGUSR1: i32 = 10;
 
-/// What `flynn log --follow` has printed of a job's numbered lines.
+/// The numbered lines of a job that `flynn log --follow` has printed.
 pub struct LogBurst {
     pub numbers: Vec<usize>,
     /// From the job's signal until the last line.

@@ -13,7 +13,8 @@ const LINES: usize = 100_000;
 
 #[test]
 fn an_idle_platform_starts_few_processes() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
+    // The database checks its limits whenever the free space changes, which other tests would cause on a shared disk.
+    let platform = Platform::up(ClusterOptions::with_empty_disk()).unwrap();
     // The host has its own range of process ids, from which the processes of its jobs get one too.
     let next_id = || platform.cluster.host(0).output(["sh", "-c", "echo $$"]).unwrap().trim().parse::<u32>().unwrap();
 
