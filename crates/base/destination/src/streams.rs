@@ -3,6 +3,7 @@
 //! A stream that is incomplete for any reason ends with an error. Dropping a stream stops the thread that fills it.
 
 use std::io::{self, BufRead, BufWriter, Read, Write};
+use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -10,6 +11,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::{StreamReader, SyncIoBridge};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
@@ -73,7 +75,7 @@ pub async fn consume<T: Send + 'static>(
     input: Chunks,
     read: impl FnOnce(&mut dyn BufRead) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let mut input = SyncIoBridge::new(StreamReader::new(input.fuse()));
+    let (mut input, _interest) = blocking_reader(input);
     tokio::task::spawn_blocking(move || read(&mut input)).await?
 }
 
@@ -81,8 +83,20 @@ pub(crate) fn transform(
     input: Chunks,
     copy: impl FnOnce(&mut dyn BufRead, &mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> Chunks {
-    let mut input = SyncIoBridge::new(StreamReader::new(input.fuse()));
-    from_thread(move |output| copy(&mut input, output))
+    let (mut input, interest) = blocking_reader(input);
+    let output = from_thread(move |output| copy(&mut input, output));
+    output.chain(async move { drop(interest) }.into_stream().filter_map(|()| std::future::ready(None))).boxed()
+}
+
+/// The reader fails once the guard is dropped. Its thread cannot be aborted, and would hold on to an input that sends nothing.
+fn blocking_reader(mut input: Chunks) -> (impl BufRead + Send, DropGuard) {
+    let interest = CancellationToken::new();
+    let mut abandoned = Box::pin(interest.clone().cancelled_owned());
+    let chunks = futures_util::stream::poll_fn(move |cx| match abandoned.poll_unpin(cx) {
+        Poll::Ready(()) => Poll::Ready(Some(Err(io::ErrorKind::BrokenPipe.into()))),
+        Poll::Pending => input.poll_next_unpin(cx),
+    });
+    (SyncIoBridge::new(StreamReader::new(chunks.fuse())), interest.drop_guard())
 }
 
 pub fn compress(input: Chunks) -> Chunks {
@@ -98,4 +112,27 @@ pub fn decompress(input: Chunks) -> Chunks {
 /// Decompresses a member of a backup if its name says so.
 pub fn unpacked(name: &str, input: Chunks) -> Chunks {
     if name.ends_with(".gz") { decompress(input) } else { input }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_interrupted_backup_lets_go_of_a_dump_that_sends_nothing() {
+        for is_compressed in [false, true] {
+            let (dump, chunks) = mpsc::channel(1);
+            let input = ReceiverStream::new(chunks).map(Ok).boxed();
+            let input = if is_compressed { compress(input) } else { input };
+            let backup = tokio::spawn(consume(input, |input| io::copy(input, &mut io::sink())));
+            for _ in 0..2 {
+                dump.send(Bytes::from("row")).await.unwrap();
+            }
+
+            backup.abort();
+            tokio::time::timeout(Duration::from_secs(10), dump.closed()).await.expect("the dump is dropped");
+        }
+    }
 }
