@@ -32,7 +32,8 @@ impl Times {
 
     /// Returns `None` for a date that never comes, such as 30 February.
     pub(crate) fn next_after(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
-        let times = self.cron.iter_after(ZonedDateTime::new(Timestamp::from_second(time.timestamp()).ok()?, self.zone.clone()));
+        let times =
+            self.cron.iter_after(ZonedDateTime::new(Timestamp::from_second(time.timestamp()).ok()?, self.zone.clone()));
         times.map_while(|next| DateTime::from_timestamp(next.timestamp().as_second(), 0)).find(|next| *next > time)
     }
 }
