@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use tokio::time::Instant;
 
-/// A healthy server answers sooner, so names are only looked up while something is slow.
+/// A healthy server answers sooner, so names are only polled while something is slow.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -161,7 +161,7 @@ pub(crate) fn shut_down_ext4(dir: BorrowedFd<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the free blocks of a file system back to its device.
+/// Discards the free blocks of a file system, as fstrim(8) does.
 pub(crate) fn trim(dir: BorrowedFd<'_>) -> io::Result<()> {
     let mut range = [0, u64::MAX, 1 << 20];
     // SAFETY: the request reads and writes three `__u64` at the pointer, which is valid for the call.

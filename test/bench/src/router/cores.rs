@@ -1,4 +1,4 @@
-//! Gives the proxies cores of their own, and leaves the others to the load generator and the backend.
+//! Pins the proxies to their own cores, and the load generator and the backend to the remaining cores.
 
 use anyhow::Context as _;
 use rustix::process::Pid;
