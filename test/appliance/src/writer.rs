@@ -72,7 +72,8 @@ async fn follow_leaders<E: Engine>(discovery: Client, acknowledged: Numbers, dur
         }
         if let Ok(Some(leader)) = discovery.leader(SERVICE).await {
             let ip = leader.host_port().unwrap().0.parse().unwrap();
-            for _ in addresses.iter().filter(|open| **open == ip).count()..CONNECTIONS {
+            // One at a time, because a flood of logins slows down a leader that does not accept writes yet.
+            if addresses.iter().filter(|open| **open == ip).count() < CONNECTIONS {
                 addresses.push(ip);
                 let acknowledged = acknowledged.clone();
                 connections.spawn(async move {
