@@ -14,6 +14,8 @@ use serde_json::json;
 use crate::table::{Series, Table};
 
 const PROVIDERS: [&str; 3] = ["postgres", "mysql", "redis"];
+/// A host needs many seconds to come back from each fault.
+const MAX_FAULTS: usize = 3;
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let options = ClusterOptions { hosts: 3, disk_bytes: Some(12 << 30), ..ClusterOptions::default() };
@@ -31,12 +33,12 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             for _ in 0..rounds {
                 further.push(add_resource(&platform, engine)?.1);
             }
-            table.bound(&format!("{}: further resource, s", engine.provider), further.median(), 1.0);
+            table.bound_median(&format!("{}: further resource, s", engine.provider), &further, 1.0);
         }
     }
     platform.call(Method::DELETE, "/apps/bench?purge=true", ().into())?;
 
-    measure_pauses(&platform, rounds, table)?;
+    measure_pauses(&platform, rounds.min(MAX_FAULTS), table)?;
     platform.cluster.down()
 }
 
@@ -56,9 +58,9 @@ fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyh
             for _ in 0..rounds {
                 pauses.push(app.strike(fault, provider)?[provider]);
             }
-            table.bound(
+            table.bound_median(
                 &format!("{provider}: pause of writes in a {what} of the primary's host, s"),
-                pauses.median(),
+                &pauses,
                 goal,
             );
         }

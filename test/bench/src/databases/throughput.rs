@@ -1,13 +1,12 @@
 //! Each engine's usual benchmark, against an instance and against the same three servers set up by hand.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use flynn_harness::{Host, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform};
-use flynn_types::controller::{Job, Resource};
-use flynn_types::engine::{InstanceName, TenantId};
-use flynn_types::host::JobStatus;
-use http::Method;
-use serde_json::json;
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on};
+use flynn_types::controller::Resource;
+use flynn_types::discoverd::Instance;
+use flynn_types::engine::{Engine, TenantId};
+use flynn_types::host::{ActiveJob, ContainerConfig, VolumeBinding, metadata};
 
 use crate::table::{Series, Table};
 
@@ -55,27 +54,33 @@ pub(super) fn compare(
     let TenantId { instance, user, database } = TenantId::parse(&resource.external_id).context("find the instance")?;
     let (name, engine) = (instance.to_string(), instance.engine);
     wait_until(CHANGE_TIMEOUT, &name, || platform.check_instance(&name))?;
-    let primary = platform.instance(&name).ok().and_then(|state| state.primary).context("find the primary")?;
+    let state = platform.instance(&name).map_err(anyhow::Error::msg)?;
+    let chain: Vec<_> = state.primary.iter().chain(&state.sync).chain(&state.asyncs).collect();
+    let [primary, sync, last] = chain[..] else { bail!("{name} does not have three peers") };
     let login = [
         primary.host_port().unwrap_or_default().0.to_owned(),
         user,
         resource.env[engine.password_variable].clone(),
         database,
     ];
-    let ours = Target { host: platform.cluster.host(platform.host_of(&primary)), login };
+    let ours = Target { host: platform.cluster.host(platform.host_of(primary)), login };
 
-    let (first_job, theirs) = start_by_hand(platform, instance, "1", "")?;
-    let (second_job, standby) = start_by_hand(platform, instance, "2", &theirs.login[0])?;
-    let (third_job, _) = start_by_hand(platform, instance, "3", &standby.login[0])?;
+    let (first_job, theirs) = start_by_hand(platform, engine, primary, "1", "")?;
+    let (second_job, standby) = start_by_hand(platform, engine, sync, "2", &theirs.login[0])?;
+    let (third_job, _) = start_by_hand(platform, engine, last, "3", &standby.login[0])?;
 
     let (tool, prepare, measure) = tool(engine.provider);
     ours.run(&prepare)?;
     theirs.run(&prepare)?;
-    let (mut our_rates, mut their_rates) = (Series::default(), Series::default());
-    for _ in 0..rounds {
-        our_rates.push(ours.run(&measure)?.trim().parse()?);
-        their_rates.push(theirs.run(&measure)?.trim().parse()?);
+    let mut sides = [(&ours, Series::default()), (&theirs, Series::default())];
+    for round in 0..rounds {
+        for side in [round % 2, 1 - round % 2] {
+            let (target, rates) = &mut sides[side];
+            rates.push(target.run(&measure)?.trim().parse()?);
+        }
     }
+
+    let [(_, our_rates), (_, their_rates)] = sides;
     table.compare_rate(
         &format!("{}: {tool}, per second", engine.provider),
         &our_rates,
@@ -85,31 +90,45 @@ pub(super) fn compare(
     );
 
     for job in [third_job, second_job, first_job] {
-        platform.call(Method::DELETE, &format!("/apps/{name}/jobs/{}", job.id), ().into())?;
+        Node::of(platform.cluster.host_named(&job.host_id)?).stop(&job.job.id)?;
     }
     Ok(())
 }
 
+/// Starts a server on the host of `peer`. A standby on its primary's host would be spared the encrypted network.
 fn start_by_hand<'a>(
     platform: &'a Platform,
-    instance: InstanceName,
+    engine: &Engine,
+    peer: &Instance,
     place: &str,
     upstream: &str,
-) -> anyhow::Result<(Job, Target<'a>)> {
-    let release = platform.call(Method::GET, &format!("/apps/{instance}/release"), ().into())?;
-    let args = ["bash", "-c", include_str!("by_hand.sh"), "bash", instance.engine.provider, place, upstream];
-    let request = json!({ "release": release["id"], "args": args, "data": true });
-    let job: Job = serde_json::from_value(platform.call(Method::POST, &format!("/apps/{instance}/jobs"), request)?)?;
+) -> anyhow::Result<(ActiveJob, Target<'a>)> {
+    let host = platform.cluster.host(platform.host_of(peer));
+    let node = Node::of(host);
+    let volume = block_on(node.api().create_volume("default", None))?.id;
 
-    let host = platform.cluster.host_named(&job.host_id)?;
-    let address = Node::of(host).wait_for_status(&job.id, JobStatus::Running, CHANGE_TIMEOUT)?.internal_ip;
-    let target = Target { host, login: [&address, "bench", "bench", "bench"].map(str::to_owned) };
-    let probe = if instance.engine.provider == "postgres" {
+    // A one-off job with the peer's image and limits.
+    let mut job = node.job(&peer.meta["FLYNN_JOB_ID"])?.job;
+    job.id = format!("{}-{}", host.id(), uuid::Uuid::new_v4());
+    job.metadata.retain(|name, _| name != metadata::TYPE && name != metadata::FORMATION);
+    job.resurrect = false;
+    job.config = ContainerConfig {
+        args: ["bash", "-c", include_str!("by_hand.sh"), "bash", engine.provider, place, upstream]
+            .map(str::to_owned)
+            .into(),
+        env: job.config.env.into_iter().filter(|(name, _)| name == "PATH").collect(),
+        volumes: vec![VolumeBinding { target: "/data".to_owned(), volume, writeable: true, delete_on_stop: true }],
+        ..ContainerConfig::default()
+    };
+    let running = node.run(&job)?;
+
+    let target = Target { host, login: [&running.internal_ip, "bench", "bench", "bench"].map(str::to_owned) };
+    let probe = if engine.provider == "postgres" {
         "pg_isready -h $1".to_owned()
     } else {
-        format!("bash -c \": </dev/tcp/$1/{}\"", instance.engine.port)
+        format!("bash -c \": </dev/tcp/$1/{}\"", engine.port)
     };
     let listening = wait_until(CHANGE_TIMEOUT / 3, "the server listens", || target.run(&probe));
-    listening.with_context(|| format!("{:?}", Node::of(host).output(&job.id)))?;
-    Ok((job, target))
+    listening.with_context(|| format!("{:?}", node.output(&job.id)))?;
+    Ok((running, target))
 }
