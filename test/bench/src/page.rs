@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::process::Command;
 
 use anyhow::Context as _;
 
@@ -10,6 +11,9 @@ use crate::table::Table;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md");
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance-router.svg");
+
+/// The packages of the programs that Flynn is compared with.
+const PEERS: [&str; 7] = ["dnsmasq-base", "git", "haproxy", "nginx", "podman", "runc", "squashfs-tools"];
 
 /// The figures that open the page: a title, the start of the row that has the figure, and the unit.
 const HEADLINES: [(&str, &str, &str); 10] = [
@@ -31,6 +35,7 @@ pub(crate) fn write(name: &str, rounds: usize, table: &Table) -> anyhow::Result<
     let page = fs::read_to_string(PAGE).with_context(|| format!("read {PAGE}"))?;
     let page = with_section(&page, name, &body);
     let page = with_section(&page, "summary", &summary(&page)?);
+    let page = with_section(&page, "peers", &peer_versions()?);
     fs::write(PAGE, &page).with_context(|| format!("write {PAGE}"))?;
 
     let svg = chart::draw(&page).context("the page lacks a figure of the router's chart")?;
@@ -59,6 +64,13 @@ fn summary(page: &str) -> anyhow::Result<String> {
 fn figure<'a>(page: &'a str, label: &str) -> Option<&'a str> {
     let (_, row) = page.split_once(&format!("\n| {label}"))?;
     row.split('|').nth(1)?.split_whitespace().next()
+}
+
+fn peer_versions() -> anyhow::Result<String> {
+    let format = "--showformat=${Package} ${source:Upstream-Version}, ";
+    let output = Command::new("dpkg-query").args(["--show", format]).args(PEERS).output().context("run dpkg-query")?;
+    let list = String::from_utf8(output.stdout)?;
+    Ok(format!("The compared programs are the system's packages: {}.\n", list.trim_end_matches(", ")))
 }
 
 fn hardware() -> anyhow::Result<String> {
