@@ -20,7 +20,9 @@ impl World {
             self.dirty.orphans.clear();
         }
         let hosts = std::mem::take(&mut self.dirty.hosts);
-        self.dirty.fetches.clear();
+        if self.formations_current {
+            self.dirty.fetches.clear();
+        }
         self.dirty.lookups.clear();
         let unsaved = std::mem::take(&mut self.dirty.unsaved);
         self.dirty.unsaved = unsaved.into_iter().filter(|job| self.has_unsaved_volume(*job)).collect();

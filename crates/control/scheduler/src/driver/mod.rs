@@ -13,13 +13,14 @@ mod hosts;
 mod routers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_types::discoverd::Instance;
 use flynn_types::id::HostId;
 use flynn_types::secret::Secret;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
@@ -34,6 +35,8 @@ use hosts::Streams;
 const QUEUE_CAPACITY: usize = 4096;
 /// The maximum number of events applied before the next plan.
 const MAX_BATCH: usize = 1024;
+/// Each router begins with all routes and backends. Only this many batches of them are queued, so that other events get through.
+const QUEUED_ROUTER_BATCHES: usize = 4;
 /// The maximum number of consecutive plans before events are applied again.
 const MAX_PLAN_ROUNDS: usize = 8;
 
@@ -81,6 +84,7 @@ impl Handle {
 
 enum Input {
     Event(Box<Event>),
+    RouterBatch { events: Vec<Event>, _slot: OwnedSemaphorePermit },
     State(oneshot::Sender<Value>),
     Placement { memory: i64, response: oneshot::Sender<Vec<HostId>> },
 }
@@ -89,6 +93,7 @@ enum Input {
 #[derive(Clone)]
 struct Inbox {
     sender: mpsc::Sender<Input>,
+    router_slots: Arc<Semaphore>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -97,6 +102,12 @@ impl Inbox {
     /// Waits while the queue is full.
     async fn put(&self, event: Event) {
         let _ = self.sender.send(Input::Event(Box::new(event))).await; // closed at shutdown
+    }
+
+    /// Waits while [`QUEUED_ROUTER_BATCHES`] are queued.
+    async fn put_router_batch(&self, events: Vec<Event>) {
+        let Ok(slot) = Arc::clone(&self.router_slots).acquire_owned().await else { return };
+        let _ = self.sender.send(Input::RouterBatch { events, _slot: slot }).await; // closed at shutdown
     }
 
     /// Spawns a task that is cancelled at shutdown.
@@ -123,7 +134,8 @@ impl Scheduler {
     /// Creates a scheduler that shuts down when `stop` is cancelled.
     pub fn new(config: Config, stop: &CancellationToken) -> Self {
         let (sender, inputs) = mpsc::channel(QUEUE_CAPACITY);
-        let inbox = Inbox { sender, stop: stop.child_token(), tasks: TaskTracker::new() };
+        let router_slots = Arc::new(Semaphore::new(QUEUED_ROUTER_BATCHES));
+        let inbox = Inbox { sender, router_slots, stop: stop.child_token(), tasks: TaskTracker::new() };
         Self { config, inbox, inputs }
     }
 
@@ -229,14 +241,17 @@ impl Driver {
                     self.effects.set_term(leading);
                 }
             }
+            Input::RouterBatch { events, .. } => events.into_iter().for_each(|event| self.world.apply(event, now)),
             Input::Placement { memory, response } => drop(response.send(self.world.hosts_for_one_off_job(memory, now))),
             Input::State(sender) => drop(sender.send(debug_state::state(&self.world, &self.config.job_id))),
         }
     }
 
-    /// Whether the desired state has arrived and all healthy hosts have been listed.
+    /// Whether the desired state has arrived, all healthy hosts have been listed, and no events of routers are queued.
     fn is_synced(&self) -> bool {
-        self.world.is_current() && self.world.hosts().all(|host| host.is_listed() || !host.is_healthy())
+        self.world.is_current()
+            && self.inbox.router_slots.available_permits() == QUEUED_ROUTER_BATCHES
+            && self.world.hosts().all(|host| host.is_listed() || !host.is_healthy())
     }
 
     /// Registers in discovery, which makes this scheduler a candidate for leader.

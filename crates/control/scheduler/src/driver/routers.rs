@@ -23,6 +23,9 @@ const EVENT_TYPES: &str = "set,remove,backend-up,backend-down,backend-drained";
 /// The timeout for each path to a router, because a firewall may drop its packets.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The most events of one router that are queued together.
+const MAX_BATCH: usize = 256;
+
 type Events = Pin<Box<dyn Stream<Item = Result<StreamEvent, ClientError>> + Send>>;
 
 /// Follows all routers.
@@ -54,16 +57,21 @@ async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         match connector.open(&addr).await {
-            Ok(mut events) => {
+            Ok(events) => {
                 inbox.put(Event::RouterUp(id.clone())).await;
-                while let Some(event) = events.next().await {
-                    match event {
-                        Ok(event) => {
-                            backoff.reset();
-                            inbox.put(Event::Router { router: id.clone(), event }).await;
+                let mut batches = events.ready_chunks(MAX_BATCH);
+                while let Some(results) = batches.next().await {
+                    let mut batch = Vec::with_capacity(results.len());
+                    for result in results {
+                        match result {
+                            Ok(event) => {
+                                backoff.reset();
+                                batch.push(Event::Router { router: id.clone(), event });
+                            }
+                            Err(err) => debug!(router = id, %err, "cannot read the router's events"),
                         }
-                        Err(err) => debug!(router = id, %err, "cannot read the router's events"),
                     }
+                    inbox.put_router_batch(batch).await;
                 }
             }
             Err(err) => debug!(router = id, %err, "cannot read the router's events"),

@@ -32,7 +32,10 @@ pub fn plan(world: &World, now: Time) -> Vec<Action> {
         draft.orphans();
     }
     draft.hosts();
-    draft.fetches();
+    // Until the list of formations has arrived, nearly every job would cause a request of its own.
+    if world.formations_current {
+        draft.fetches();
+    }
     draft.saves();
     draft.actions
 }

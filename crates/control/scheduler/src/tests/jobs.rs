@@ -6,8 +6,8 @@ use flynn_types::host::JobStatus;
 use flynn_types::id::{HostId, JobUuid};
 
 use super::cluster::{Cluster, formation};
-use crate::Event;
 use crate::world::{FormationKey, Mount, Phase};
+use crate::{Action, Event, World, plan};
 
 /// A cluster with one job of `web` on `host1`.
 fn with_one_job() -> (Cluster, HostId, JobUuid) {
@@ -313,4 +313,23 @@ fn a_replacement_may_start_while_the_old_job_stops() {
     cluster.settle();
     assert!(matches!(cluster.world().job(job).unwrap().phase, Phase::Stopping { .. }));
     assert_eq!(cluster.spread("shop", "r1", "web"), [("host1".into(), 1), ("host2".into(), 1)]);
+}
+
+#[test]
+fn a_restarted_scheduler_fetches_only_the_formations_that_its_list_lacks() {
+    let (mut cluster, host, job) = with_one_job();
+    let (mut world, now) = (World::new(2), cluster.now);
+    let fetches = |world: &mut World| {
+        let actions = plan(world, now);
+        world.commit(&actions, now);
+        actions.iter().filter(|action| matches!(action, Action::Fetch { .. })).count()
+    };
+
+    world.apply(Event::HostUp(cluster.host("host1").registration()), now);
+    let report = Box::new(cluster.host("host1").jobs[&job].report.clone());
+    world.apply(Event::HostJob { host, report }, now);
+    assert_eq!(fetches(&mut world), 0, "the list is still arriving");
+
+    world.apply(Event::FormationsCurrent, now);
+    assert_eq!(fetches(&mut world), 1);
 }
