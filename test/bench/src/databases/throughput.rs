@@ -7,6 +7,7 @@ use flynn_types::controller::Resource;
 use flynn_types::discoverd::Instance;
 use flynn_types::engine::{Engine, TenantId};
 use flynn_types::host::{ActiveJob, ContainerConfig, VolumeBinding, metadata};
+use flynn_types::id::{HostId, JobId};
 
 use crate::table::{Series, Table};
 
@@ -109,7 +110,7 @@ fn start_by_hand<'a>(
 
     // A one-off job with the peer's image and limits.
     let mut job = node.job(&peer.meta["FLYNN_JOB_ID"])?.job;
-    job.id = format!("{}-{}", host.id(), uuid::Uuid::new_v4());
+    job.id = JobId::new(&host.id().parse::<HostId>()?, uuid::Uuid::new_v4()).to_string();
     job.metadata.retain(|name, _| name != metadata::TYPE && name != metadata::FORMATION);
     job.resurrect = false;
     job.config = ContainerConfig {

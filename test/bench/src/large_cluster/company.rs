@@ -10,6 +10,7 @@ use flynn_harness::wait_until;
 use flynn_scenarios::{Node, Platform, User, block_on, server};
 use flynn_types::controller::{App, ExpandedFormation, app_meta};
 use flynn_types::host::metadata;
+use flynn_types::id::{HostId, JobId};
 use http::Method;
 use serde_json::json;
 
@@ -126,7 +127,7 @@ impl<'a> Company<'a> {
         let mut job = jobs.find(|job| job.meta(metadata::TYPE) == "scheduler").context("no scheduler runs")?;
 
         node.stop(&job.id)?;
-        job.id = format!("{}-{}", host.id(), uuid::Uuid::new_v4());
+        job.id = JobId::new(&host.id().parse::<HostId>()?, uuid::Uuid::new_v4()).to_string();
         node.add(&job)?;
         self.run(&format!(
             "for count in {} {JOBS_PER_APP}; do flynn -a app0 scale web=$count,kind=simulated; done",
