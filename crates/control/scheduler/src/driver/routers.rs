@@ -57,26 +57,30 @@ async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         match connector.open(&addr).await {
-            Ok(events) => {
-                inbox.put(Event::RouterUp(id.clone())).await;
-                let mut batches = events.ready_chunks(MAX_BATCH);
-                while let Some(results) = batches.next().await {
-                    let mut batch = Vec::with_capacity(results.len());
-                    for result in results {
-                        match result {
-                            Ok(event) => {
-                                backoff.reset();
-                                batch.push(Event::Router { router: id.clone(), event });
-                            }
-                            Err(err) => debug!(router = id, %err, "cannot read the router's events"),
-                        }
-                    }
-                    inbox.put_router_batch(batch).await;
-                }
-            }
+            Ok(events) => forward(&inbox, &id, events, &mut backoff).await,
             Err(err) => debug!(router = id, %err, "cannot read the router's events"),
         }
         tokio::time::sleep(backoff.pause()).await;
+    }
+}
+
+/// Queues a router's events until its stream ends.
+async fn forward(inbox: &Inbox, id: &str, events: Events, backoff: &mut Backoff) {
+    inbox.put(Event::RouterUp(id.to_owned())).await;
+
+    let mut batches = events.ready_chunks(MAX_BATCH);
+    while let Some(results) = batches.next().await {
+        let mut batch = Vec::with_capacity(results.len());
+        for result in results {
+            match result {
+                Ok(event) => {
+                    backoff.reset();
+                    batch.push(Event::Router { router: id.to_owned(), event });
+                }
+                Err(err) => debug!(router = id, %err, "cannot read the router's events"),
+            }
+        }
+        inbox.put_router_batch(batch).await;
     }
 }
 
