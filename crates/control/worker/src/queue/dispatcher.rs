@@ -18,6 +18,9 @@ use super::{Job, Lease, LeaseError};
 
 /// How often to poll the queue. No notification is sent when a retry becomes due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The same when this worker has heard of no job for [`IDLE_DELAY`].
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3);
+const IDLE_DELAY: Duration = Duration::from_secs(60);
 /// The longest delay after a database error.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long to try to record a job's outcome. After that, its lease expires and it runs again.
@@ -58,8 +61,9 @@ impl Dispatcher {
         let mut subscription = notifications.subscribe();
         let mut backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
         let mut failed = false;
+        let mut active_at = Instant::now();
         loop {
-            let mut delay = POLL_INTERVAL;
+            let mut delay = if active_at.elapsed() < IDLE_DELAY { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
             while !self.shutdown.is_cancelled() && running.tasks.len() < self.slots {
                 let requested_at = Instant::now();
                 match session.claim(&running.full_classes(self.limits)).await {
@@ -85,8 +89,9 @@ impl Dispatcher {
                 () = self.shutdown.cancelled() => break,
                 Some(id) = running.next() => session.release(id).await,
                 () = subscription.wait(|notification| *notification == Notification::Jobs) => {}
-                () = tokio::time::sleep(delay) => {}
+                () = tokio::time::sleep(delay) => continue,
             }
+            active_at = Instant::now();
         }
         while let Some(id) = running.next().await {
             session.release(id).await;
