@@ -4,7 +4,6 @@
 //! connections together approach the job's limit, the limit of the largest ones is lowered to their fair share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::read_to_string;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use rustix::process::{Gid, Pid, Resource, Rlimit, Signal, Uid, kill_process, prl
 use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
 use tracing::warn;
 
+use super::processes::{ProcessReader, read_proc};
 use super::{Quotas, plan};
 use crate::{Account, Postgres};
 
@@ -39,14 +39,9 @@ struct Observations {
     limited_at: BTreeMap<String, Instant>,
 }
 
-struct Process {
-    pid: Pid,
-    allocated_bytes: u64,
-    resident_bytes: u64,
-}
-
 /// The state of the thread for one run of the server.
 struct Watcher {
+    reader: ProcessReader,
     server: Pid,
     quotas: Quotas,
     /// The memory that is left for private use.
@@ -101,17 +96,18 @@ impl Watcher {
     fn new(server: Pid, quotas: Quotas) -> Self {
         // Later processes inherit the limit.
         set_limit(server, quotas.query_memory_bytes);
-        for process in children(server) {
+        let mut reader = ProcessReader::default();
+        for process in reader.children(server) {
             set_limit(process.pid, quotas.query_memory_bytes);
         }
 
         let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_memory_bytes(server));
-        Self { server, quotas, available_bytes, limited: BTreeSet::new() }
+        Self { reader, server, quotas, available_bytes, limited: BTreeSet::new() }
     }
 
     /// Adjusts the limits, and returns the time until the next poll.
     fn poll(&mut self, observations: &Mutex<Observations>) -> Duration {
-        let processes = children(self.server);
+        let processes = self.reader.children(self.server);
         let budget = self.available_bytes / 100 * ALLOCATION_PERCENT;
         let allocations: Vec<_> = processes.iter().map(|process| process.allocated_bytes).collect();
         let has_large_query = allocations.iter().any(|bytes| *bytes > 2 * MIN_SHARE_BYTES);
@@ -147,27 +143,6 @@ impl Watcher {
 fn set_limit(pid: Pid, bytes: u64) {
     let maximum = rustix::process::getrlimit(Resource::Data).maximum;
     let _ = prlimit(Some(pid), Resource::Data, Rlimit { current: Some(bytes), maximum }); // fails if it has exited
-}
-
-fn read_proc(pid: Pid, file: &str) -> String {
-    read_to_string(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default()
-}
-
-fn children(server: Pid) -> Vec<Process> {
-    let page_bytes = rustix::param::page_size() as u64;
-    let list = read_proc(server, &format!("task/{}/children", server.as_raw_nonzero()));
-
-    let mut processes = Vec::new();
-    for pid in list.split(' ').filter_map(|word| Pid::from_raw(word.parse().ok()?)) {
-        let pages: Vec<u64> = read_proc(pid, "statm").split_whitespace().flat_map(str::parse).collect();
-        let [_, resident, shared, _, _, data, ..] = pages[..] else { continue };
-        processes.push(Process {
-            pid,
-            allocated_bytes: data * page_bytes,
-            resident_bytes: resident.saturating_sub(shared) * page_bytes,
-        });
-    }
-    processes
 }
 
 /// Returns the size of the shared mappings, which are mostly `shared_buffers`.

@@ -12,6 +12,7 @@ mod check;
 mod enforcer;
 mod memory;
 mod plan;
+mod processes;
 mod settings;
 mod tenants;
 
