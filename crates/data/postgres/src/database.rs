@@ -25,6 +25,7 @@ use crate::limits::Limits;
 use crate::lsn::WalPosition;
 use crate::programs::Programs;
 use crate::server::{Server, ServerError};
+use crate::spare_sessions::SpareSessions;
 use crate::sql::{Passwords, Sql, options};
 use crate::tunables;
 use crate::volume_dir::{VolumeDir, VolumeDirError};
@@ -80,6 +81,9 @@ pub struct Postgres {
     /// The newest ones, which can also read from servers of older versions.
     pub(crate) programs: Programs,
     server: Mutex<Option<Arc<Server>>>,
+    /// From [`Self::sql`].
+    pub(crate) admin_sessions: SpareSessions,
+    status_sessions: SpareSessions,
     /// Locked by every operation that changes the server.
     pub(crate) state: tokio::sync::Mutex<ServerState>,
     /// Number of tasks that wait for `state`.
@@ -133,7 +137,19 @@ impl Postgres {
         let state = ServerState { revision: u64::from(rand::random::<u32>()) << 16, ..ServerState::default() };
         let ((crashed, _), (waiters, _)) = (watch::channel(None), watch::channel(0));
         let state = tokio::sync::Mutex::new(state);
-        Ok(Self { settings, id, key, volume_dir, programs, server: Mutex::default(), state, waiters, crashed })
+        Ok(Self {
+            settings,
+            id,
+            key,
+            volume_dir,
+            programs,
+            server: Mutex::default(),
+            admin_sessions: SpareSessions::default(),
+            status_sessions: SpareSessions::default(),
+            state,
+            waiters,
+            crashed,
+        })
     }
 
     /// Whether the volume has, or had, a database.
@@ -175,7 +191,10 @@ impl Postgres {
     /// Connects to the local server as an administrator. The session can always write, and its commits do not wait for
     /// the sync.
     pub(crate) async fn sql(&self) -> Result<Sql, PostgresError> {
-        self.sql_in("postgres").await
+        match self.admin_sessions.take().await {
+            Some(sql) => Ok(sql),
+            None => self.sql_in("postgres").await,
+        }
     }
 
     pub(crate) async fn sql_in(&self, database: &str) -> Result<Sql, PostgresError> {
@@ -324,7 +343,7 @@ impl Postgres {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        sql.close().await;
+        self.admin_sessions.put(sql);
         (state.mode, state.tunables_changed) = (Some(mode.clone()), false);
         Ok(())
     }
@@ -377,17 +396,20 @@ impl Postgres {
         }
         let mut sql = self.sql().await?;
         let pending = sql.query_bool("SELECT EXISTS (SELECT FROM pg_settings WHERE pending_restart)").await?;
-        sql.close().await;
+        self.admin_sessions.put(sql);
         Ok(pending)
     }
 
     async fn describe(&self) -> Result<DatabaseInfo, PostgresError> {
         // Connect as a normal client, because an administrative session can always write.
-        let mut sql = Sql::connect(&self.local_options()).await?;
+        let mut sql = match self.status_sessions.take().await {
+            Some(sql) => sql,
+            None => Sql::connect(&self.local_options()).await?,
+        };
         let mut info = DatabaseInfo { xlog: sql.position().await?.to_string(), ..DatabaseInfo::default() };
         info.user_exists = sql.query_bool("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await?;
         info.read_write = sql.query_text("SHOW transaction_read_only").await?.as_deref() == Some("off");
-        sql.close().await;
+        self.status_sessions.put(sql);
         Ok(info)
     }
 }
@@ -420,7 +442,7 @@ impl flynn_sirenia::Database<WalPosition> for Postgres {
             if !sql.in_recovery().await? {
                 sql.execute("CHECKPOINT").await?;
             }
-            sql.close().await;
+            self.admin_sessions.put(sql);
             Ok::<_, PostgresError>(())
         };
         let _ = tokio::time::timeout(CHECKPOINT_TIMEOUT, checkpoint).await; // the stop only takes longer without it

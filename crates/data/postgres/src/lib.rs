@@ -27,6 +27,7 @@ pub mod provider;
 mod quota;
 mod server;
 mod setup;
+mod spare_sessions;
 mod sql;
 mod standby;
 mod tenants;

@@ -32,16 +32,21 @@ impl Postgres {
             return Ok(());
         }
         state.applied = None;
+        let is_copy = self.volume_dir.is_standby();
         self.prepare_primary(state, cluster, &initial, &ack_policy).await?;
         let mut sql = self.sql().await?;
         // Record the generation first, so that all later writes belong to it.
         sql.record_generation(cluster.generation, initial.offset).await?;
 
+        // No standby can copy the data before it has a slot, so every copy has the template.
+        if !is_copy {
+            setup::prepare_template(&mut self.sql_in("template1").await?).await?;
+        }
+
         // Writes wait for these steps, so they run at the same time.
         let roles = async { Ok(setup::create_roles(&mut sql, self.settings.password.current.expose()).await?) };
-        let template = async { Ok(setup::prepare_template(&mut self.sql_in("template1").await?).await?) };
-        tokio::try_join!(self.ensure_downstream_slot(config), roles, template)?;
-        sql.close().await;
+        tokio::try_join!(self.ensure_downstream_slot(config), roles)?;
+        self.admin_sessions.put(sql);
 
         let writable = state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
         self.run_as(state, &Mode::Primary { ack_policy, writable }).await?;
@@ -88,14 +93,15 @@ impl Postgres {
         if sql.in_recovery().await? {
             let own = self.fence_standby(state, &mut sql).await?;
             check_position(&own, initial)?;
-            self.run_as(state, &read_only).await?;
+            // A standby is already configured to be read-only and to acknowledge nothing once it is promoted.
+            state.mode = None;
             info!("promoting the server");
             promote(&mut sql).await?;
         } else if !unchanged {
             self.run_as(state, &read_only).await?;
         }
         let own = sql.position().await?;
-        sql.close().await;
+        self.admin_sessions.put(sql);
         if let Err(behind) = check_position(&own, initial) {
             self.stop_server().await?;
             return Err(behind);
@@ -143,7 +149,7 @@ impl Postgres {
         while !sql.query_bool(&reached).await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        sql.close().await;
+        self.admin_sessions.put(sql);
         Ok(())
     }
 
@@ -164,7 +170,7 @@ impl Postgres {
             false => self.fence_primary(&mut state, &mut sql).await,
         };
         let position = position.map_err(failed)?;
-        sql.close().await;
+        self.admin_sessions.put(sql);
         Ok(position)
     }
 
@@ -184,7 +190,7 @@ impl Postgres {
     async fn verify_fence(&self, sql: &mut Sql) -> Result<(), PostgresError> {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         while Instant::now() < deadline {
-            let mut probe = self.sql().await?;
+            let mut probe = self.sql_in("postgres").await?;
             probe.execute("SET synchronous_commit = on").await?;
             let pid = probe.query_text("SELECT pg_backend_pid()::text").await?.unwrap_or_default();
             let waits =

@@ -6,6 +6,7 @@ use std::time::Duration;
 use flynn_types::secret::Secret;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, PgConnection};
+use tokio::time::Instant;
 
 use crate::lsn::{Lsn, WalPosition};
 
@@ -64,7 +65,10 @@ impl History {
 
 /// A connection to a server.
 #[derive(Debug)]
-pub(crate) struct Sql(PgConnection);
+pub(crate) struct Sql {
+    connection: PgConnection,
+    pub(crate) connected_at: Instant,
+}
 
 /// Options of connections as the platform's user.
 pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
@@ -79,7 +83,9 @@ pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
 impl Sql {
     pub(crate) async fn connect(options: &PgConnectOptions) -> Result<Self, SqlError> {
         let connecting = flynn_database::connect(options);
-        Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::ConnectTimeout)??))
+        let connection =
+            tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::ConnectTimeout)??;
+        Ok(Self { connection, connected_at: Instant::now() })
     }
 
     /// Connects as the superuser, and returns the password that the server accepted.
@@ -100,18 +106,18 @@ impl Sql {
     }
 
     pub(crate) async fn close(self) {
-        let _ = tokio::time::timeout(CONNECT_TIMEOUT, self.0.close()).await; // best effort
+        let _ = tokio::time::timeout(CONNECT_TIMEOUT, self.connection.close()).await; // best effort
     }
 
     pub(crate) async fn execute(&mut self, sql: impl Into<String>) -> Result<(), SqlError> {
-        self.0.execute(AssertSqlSafe(sql.into())).await?;
+        self.connection.execute(AssertSqlSafe(sql.into())).await?;
         Ok(())
     }
 
     /// Returns one value, or `None` for no row or NULL.
     pub(crate) async fn query_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         let row: Option<Option<String>> =
-            sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_optional(&mut self.0).await?;
+            sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_optional(&mut self.connection).await?;
         Ok(row.flatten())
     }
 
@@ -122,11 +128,11 @@ impl Sql {
     }
 
     pub(crate) fn connection(&mut self) -> &mut PgConnection {
-        &mut self.0
+        &mut self.connection
     }
 
     pub(crate) async fn query_bool(&mut self, sql: &str) -> Result<bool, SqlError> {
-        Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_one(&mut self.0).await?)
+        Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_one(&mut self.connection).await?)
     }
 
     pub(crate) async fn has_database(&mut self, name: &str) -> Result<bool, SqlError> {
@@ -135,7 +141,7 @@ impl Sql {
     }
 
     pub(crate) async fn query_texts(&mut self, sql: &str) -> Result<Vec<String>, SqlError> {
-        Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.0).await?)
+        Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.connection).await?)
     }
 
     async fn lsn(&mut self, sql: &str) -> Result<Lsn, SqlError> {
@@ -230,7 +236,7 @@ impl Sql {
 
     /// Quotes text as an SQL literal.
     pub(crate) async fn quote_literal(&mut self, text: &str) -> Result<String, SqlError> {
-        Ok(sqlx::query_scalar("SELECT quote_literal($1)").bind(text).fetch_one(&mut self.0).await?)
+        Ok(sqlx::query_scalar("SELECT quote_literal($1)").bind(text).fetch_one(&mut self.connection).await?)
     }
 }
 

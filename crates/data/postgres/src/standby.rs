@@ -96,7 +96,7 @@ impl Postgres {
                 let mut sql = self.sql().await?;
                 self.drain_wal_receiver(&mut sql).await?;
                 let local = sql.history().await?;
-                sql.close().await;
+                self.admin_sessions.put(sql);
                 Some(local)
             }
             false => None,
@@ -227,7 +227,7 @@ impl Postgres {
         let slot_name = config.downstream.as_ref().map(|downstream| slot_name(&self.id, &self.key.peer(downstream)));
         let mut sql = self.sql().await?;
         sql.keep_only_slot(slot_name.as_deref()).await?;
-        sql.close().await;
+        self.admin_sessions.put(sql);
         Ok(())
     }
 
@@ -270,7 +270,7 @@ impl Postgres {
                 sql.query_bool("SELECT EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')").await?;
             // No other task pauses replay while we hold the lock.
             let paused = sql.query_bool("SELECT pg_is_wal_replay_paused()").await?;
-            sql.close().await;
+            self.admin_sessions.put(sql);
             self.restart_if_limits_changed(state, paused).await?;
             *stalled_polls = if is_streaming { 0 } else { *stalled_polls + 1 };
             // The primary may have changed the password since this standby attached.
