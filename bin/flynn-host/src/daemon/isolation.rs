@@ -147,7 +147,8 @@ impl Enforcer {
             None => self.registration = Some(self.client.register(SERVICE, instance)),
         }
         let others = self.registry.instances(SERVICE).into_iter().filter(|other| other.id != self.instance.id);
-        let mut all = others.fold(own, |all, other| all.with(&other.meta));
+        let related_apps = own.related_apps(policy);
+        let mut all = others.fold(own, |all, other| all.with(&other.meta, &related_apps));
         for (name, apps) in self.database_directory().instances {
             let pool_port = engine::InstanceName::parse(&name).and_then(|name| name.engine.pool_port);
             let mut peers = Vec::new();

@@ -58,11 +58,21 @@ impl Directory {
         apps.chain(builds.map(|(key, value)| (key.to_owned(), value))).collect()
     }
 
-    /// Adds another host's part.
-    pub(super) fn with(mut self, meta: &BTreeMap<String, String>) -> Self {
+    /// Returns the apps whose addresses can appear in the rules of this directory's apps.
+    pub(super) fn related_apps(&self, policy: &NetworkPolicy) -> BTreeSet<String> {
+        let links =
+            policy.links.iter().flat_map(|(caller, targets)| targets.iter().map(move |target| [caller, target]));
+        let own_links = links.filter(|ends| ends.iter().any(|app| self.apps.contains_key(*app)));
+        own_links.flatten().chain(self.apps.keys()).cloned().collect()
+    }
+
+    /// Adds another host's part, but only these of its apps. In a large cluster, they are a small share.
+    pub(super) fn with(mut self, meta: &BTreeMap<String, String>, apps: &BTreeSet<String>) -> Self {
         for (key, value) in meta {
             match (key.as_str(), key.strip_prefix(APP_PREFIX)) {
-                (_, Some(app)) => self.apps.entry(app.to_owned()).or_default().extend(decode::<Ipv4Addr>(value)),
+                (_, Some(app)) if apps.contains(app) => {
+                    self.apps.entry(app.to_owned()).or_default().extend(decode::<Ipv4Addr>(value))
+                }
                 (RECEIVERS, _) => self.receivers.extend(decode::<Ipv4Addr>(value)),
                 (BUILD_ENDPOINTS, _) => self.build_endpoints.extend(decode::<SocketAddrV4>(value)),
                 _ => {}
@@ -106,9 +116,18 @@ mod tests {
         };
         let here = [job(2, "bank"), job(3, "lonely"), job(4, "shop")];
         let there = Directory::of(&[job(5, "shop"), job(6, "other")], ["10.0.0.1:3128".parse().unwrap()].into());
-        assert_eq!(Directory::default().with(&there.to_meta()), there);
         let policy = NetworkPolicy { links: [("shop".into(), ["bank".into()].into())].into(), ..Default::default() };
-        let rules = Directory::of(&here, BTreeSet::new()).with(&there.to_meta()).app_rules(&here, &policy);
+        assert_eq!(Directory::default().with(&there.to_meta(), &there.related_apps(&policy)), there);
+
+        let rules_for = |jobs: &[_]| {
+            let own = Directory::of(jobs, BTreeSet::new());
+            let related = own.related_apps(&policy);
+            own.with(&there.to_meta(), &related).app_rules(jobs, &policy)
+        };
+        assert_eq!(rules_for(&here[..1])[0].callers, ips(&[5]), "a caller that runs only elsewhere");
+        assert!(there.related_apps(&policy).contains("bank"), "a target that runs only elsewhere");
+
+        let rules = rules_for(&here);
         let bank =
             AppRules { sources: ips(&[2]), destinations: ips(&[2]), callers: ips(&[4, 5]), databases: BTreeSet::new() };
         let shop = AppRules {
