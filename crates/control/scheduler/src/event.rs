@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flynn_router_snapshot::Snapshot;
 use flynn_types::controller::{ExpandedFormation, Job as Record, SHARES_VOLUMES, Sink, Volume};
 use flynn_types::host::{ActiveJob, JobStatus, SinkInfo, VolumeEvent, VolumeInfo, metadata};
 use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
@@ -36,6 +37,11 @@ pub enum Event {
     },
     /// A router's event stream opened or reopened.
     RouterUp(String),
+    /// The state of the router when its stream opened. Routers of earlier versions send events instead.
+    RouterSnapshot {
+        router: String,
+        snapshot: Arc<Snapshot>,
+    },
     RouterDown(String),
     Router {
         router: String,

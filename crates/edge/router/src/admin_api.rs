@@ -9,6 +9,7 @@ use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use flynn_identity::{Allow, Caller, Endpoints, Identities, Rule, is_local_address};
+use flynn_router_snapshot::Item;
 use flynn_telemetry::{METRICS_CONTENT_TYPE, Metrics};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
@@ -86,15 +87,25 @@ struct EventParams {
     /// Comma-separated event names.
     #[serde(default)]
     types: String,
+    /// The digest of the snapshot that the subscriber has, or empty. See [`flynn_router_snapshot`].
+    snapshot: Option<String>,
 }
 
 /// Streams events of the requested types. Without any type, it sends only keep-alives.
 async fn events(State(api): State<Api>, Query(params): Query<EventParams>) -> Response {
     let types: Vec<String> = params.types.split(',').map(|name| name.trim().to_owned()).collect();
-    let events = api.shared.events.subscribe();
+    let (opening, events) = match params.snapshot {
+        Some(known_digest) => {
+            let (snapshot, events) = api.shared.events.subscribe_from_snapshot();
+            (Some(Item::Opening(snapshot.into_opening(&known_digest))), events.left_stream())
+        }
+        None => (None, api.shared.events.subscribe().right_stream()),
+    };
+
     let matching =
         events.filter(move |event| std::future::ready(types.iter().any(|name| name == event.event.as_str())));
-    flynn_http::sse_every(matching.map(Ok::<_, Infallible>), api.shared.settings.limits.event_keep_alive)
+    let items = futures_util::stream::iter(opening).chain(matching.map(|event| Item::Event(Box::new(event))));
+    flynn_http::sse_every(items.map(Ok::<_, Infallible>), api.shared.settings.limits.event_keep_alive)
 }
 
 async fn not_found() -> impl IntoResponse {

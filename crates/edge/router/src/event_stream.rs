@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use flynn_router_snapshot::Snapshot;
+use flynn_types::id::JobUuid;
 use flynn_types::router::{Route, StreamEvent, StreamEventKind};
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -144,15 +146,18 @@ impl Events {
         });
         let replay: Vec<_> = routes.chain(backends).collect();
         drop(state);
-        futures_util::stream::unfold((replay.into_iter(), receiver), |(mut replay, mut receiver)| async move {
-            if let Some(event) = replay.next() {
-                return Some((event, (replay, receiver)));
-            }
-            match receiver.recv().await {
-                Ok(event) => Some((event, (replay, receiver))),
-                Err(RecvError::Lagged(_) | RecvError::Closed) => None,
-            }
-        })
+        futures_util::stream::iter(replay).chain(until_lagged(receiver))
+    }
+
+    /// Like [`Self::subscribe`], but returns the current state as a snapshot.
+    pub(crate) fn subscribe_from_snapshot(&self) -> (Snapshot, impl Stream<Item = StreamEvent> + Send + use<>) {
+        let state = self.state();
+        let backends = state.up.values().flat_map(BTreeMap::values);
+        let snapshot = Snapshot {
+            routes: state.routes.iter().map(|(id, route)| (id.clone(), route.service.clone())).collect(),
+            jobs: backends.filter_map(|backend| JobUuid::from_job_id(&backend.instance.job_id)).collect(),
+        };
+        (snapshot, until_lagged(self.live.subscribe()))
     }
 
     fn publish(&self, event: StreamEvent) {
@@ -163,6 +168,10 @@ impl Events {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
+}
+
+fn until_lagged(receiver: broadcast::Receiver<StreamEvent>) -> impl Stream<Item = StreamEvent> + Send {
+    futures_util::stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await.ok()?, receiver)) })
 }
 
 /// Identifies a backend across processes. A job keeps its address for as long as it runs.

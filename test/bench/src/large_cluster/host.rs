@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, put};
 use axum::{Json, Router};
@@ -132,8 +132,8 @@ async fn list_volumes(headers: HeaderMap) -> Response {
     Json([(); 0]).into_response()
 }
 
-async fn router_events(State(host): Host) -> Response {
-    ([(http::header::CONTENT_TYPE, "text/event-stream")], host.routers.subscribe()).into_response()
+async fn router_events(State(host): Host, Query(query): Query<BTreeMap<String, String>>) -> Response {
+    ([(http::header::CONTENT_TYPE, "text/event-stream")], host.routers.subscribe(&query["snapshot"])).into_response()
 }
 
 async fn start_job(State(host): Host, Json(job): Json<Job>) {

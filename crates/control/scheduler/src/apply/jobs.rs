@@ -10,8 +10,8 @@ use crate::event::{JobReport, LookUpOutcome, StartOutcome};
 use crate::reason::{Reason, host_error};
 use crate::time::Time;
 use crate::world::{
-    COOLDOWN_PERIOD, Exit, Fetch, Formation, FormationKey, HostIndex, Job, JobIndex, Phase, ROUTER_TIMEOUT, SaveState,
-    StopStep, Timer, World,
+    COOLDOWN_PERIOD, Exit, Fetch, Formation, FormationKey, HostIndex, Job, JobIndex, Phase, ROUTER_TIMEOUT, Role,
+    SaveState, StopStep, Timer, World,
 };
 
 /// A job that ran this long restarts without back-off.
@@ -26,6 +26,8 @@ const STOP_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const STOP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A restart is given up this long after its client has last asked for it, so that a replacement that never starts goes away.
 const RESTART_REQUEST_TTL: Duration = Duration::from_secs(10);
+/// A job of this age normally has its record in the controller.
+const RECORDING_DELAY: Duration = Duration::from_secs(10);
 
 impl World {
     pub(super) fn host_job(&mut self, id: &HostId, report: &JobReport, now: Time) {
@@ -161,7 +163,14 @@ impl World {
             adopted: Some(Box::new(report.adopted.clone())),
             save: SaveState::default(),
         });
-        self.touch(index);
+
+        // Every scheduler that starts would otherwise write all jobs of the cluster. The leader's comparison finds missing ones.
+        if self.role == Role::Unknown && report.created + RECORDING_DELAY < now {
+            self.jobs[index].save = SaveState::default();
+            self.dirty.unsaved.remove(&index);
+        } else {
+            self.touch(index);
+        }
         self.hold_volumes(index);
     }
 
@@ -298,7 +307,7 @@ impl World {
     pub(super) fn on_deregistered(&mut self, uuid: JobUuid, done: bool, now: Time) {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         let Phase::Stopping { host, step: StopStep::Deregistering } = self.jobs[index].phase else { return };
-        if done && self.routing.is_backend(uuid) {
+        if done && self.routing.routers.is_backend(uuid) {
             let until = now + ROUTER_TIMEOUT;
             self.set_phase(index, Phase::Stopping { host, step: StopStep::Draining { until } });
             self.set_timer(until, Timer::Stop(index));
@@ -320,7 +329,7 @@ impl World {
         let Some(job) = self.jobs.find(index) else { return };
         let Phase::Stopping { host, step } = job.phase else { return };
         let is_ready = match step {
-            StopStep::Draining { until } => now >= until || !self.routing.is_backend(job.uuid),
+            StopStep::Draining { until } => now >= until || !self.routing.routers.is_backend(job.uuid),
             StopStep::Requested { retry_at } => now >= retry_at,
             StopStep::AwaitingStart
             | StopStep::Due

@@ -1,5 +1,6 @@
 //! Applies service events from discovery and from routers.
 
+use flynn_router_snapshot::Snapshot;
 use flynn_types::id::JobUuid;
 use flynn_types::router::StreamEvent;
 
@@ -13,13 +14,20 @@ impl World {
     }
 
     pub(super) fn router_down(&mut self, router: &str, now: Time) {
-        for job in self.routing.router_down(router) {
+        for job in self.routing.routers.remove(router) {
             self.routing_changed(job, now);
         }
     }
 
+    pub(super) fn router_snapshot(&mut self, router: &str, snapshot: &Snapshot, now: Time) {
+        self.routing.routers.add_snapshot(router, snapshot);
+        for job in &snapshot.jobs {
+            self.routing_changed(*job, now);
+        }
+    }
+
     pub(super) fn router_event(&mut self, router: &str, event: &StreamEvent, now: Time) {
-        if let Some(job) = self.routing.router_event(router, event) {
+        if let Some(job) = self.routing.routers.apply(router, event) {
             self.routing_changed(job, now);
         }
     }

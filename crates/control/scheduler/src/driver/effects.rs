@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
 use super::clock::Clock;
+use super::write_limit::WriteLimit;
 use super::{Config, Inbox, host_client};
 use crate::event::{FetchOutcome, HostListing, JobReport, LookUpOutcome, Response, StartOutcome, WriteOutcome};
 use crate::world::{FormationIndex, HostIndex, Job, JobIndex, ResourceAmounts, World};
@@ -25,8 +26,7 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Extra time for creating a job's volumes.
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(60);
-/// Limits on concurrent writes to the controller, and on all other requests.
-const MAX_CONCURRENT_WRITES: usize = 16;
+/// Writes to the controller have a limit of their own.
 const MAX_CONCURRENT_REQUESTS: usize = 128;
 
 pub(super) struct Effects {
@@ -36,7 +36,7 @@ pub(super) struct Effects {
     controller: Controller,
     /// While this scheduler leads: its term, and a client that sends it.
     leading: Option<(u64, Controller)>,
-    writes: Arc<Semaphore>,
+    writes: Arc<WriteLimit>,
     requests: Arc<Semaphore>,
 }
 
@@ -48,7 +48,7 @@ impl Effects {
             key: config.host_auth_key.clone(),
             controller: config.controller.clone(),
             leading: None,
-            writes: Arc::new(Semaphore::new(MAX_CONCURRENT_WRITES)),
+            writes: Arc::new(WriteLimit::new()),
             requests: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         }
     }
@@ -156,11 +156,10 @@ impl Effects {
         F: Future<Output = Result<(), ClientError>> + Send + 'static,
     {
         let inbox = self.inbox.clone();
-        let permits = self.writes.clone();
+        let limit = self.writes.clone();
         self.inbox.spawn(async move {
             let input = before.await;
-            let permit = permits.acquire_owned().await;
-            let outcome = match work(input).await {
+            let outcome = match limit.run(work(input)).await {
                 Ok(()) => WriteOutcome::Done,
                 // An error without a response is temporary too, although it is not marked as retryable.
                 Err(err) if err.is_retryable() || err.status().is_none() => WriteOutcome::Failed,
@@ -170,7 +169,6 @@ impl Effects {
                     if inbox.report_if_deposed(&err).await { WriteOutcome::Failed } else { WriteOutcome::Refused }
                 }
             };
-            drop(permit);
             inbox.put(Event::Response(response(outcome))).await;
         });
     }

@@ -11,6 +11,7 @@ mod discovery;
 mod effects;
 mod hosts;
 mod routers;
+mod write_limit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use hosts::Streams;
 const QUEUE_CAPACITY: usize = 4096;
 /// The maximum number of events applied before the next plan.
 const MAX_BATCH: usize = 1024;
-/// Each router begins with all routes and backends. Only this many batches of them are queued, so that other events get through.
+/// Every change arrives from every router. Only this many batches of their events are queued, so that other events get through.
 const QUEUED_ROUTER_BATCHES: usize = 4;
 /// The maximum number of consecutive plans before events are applied again.
 const MAX_PLAN_ROUNDS: usize = 8;

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_discoverd_client::Client;
 use flynn_http::ClientError;
+use flynn_router_snapshot::{Item, Opening, Snapshot};
 use flynn_tasks::Backoff;
 use flynn_types::discoverd::EventKind;
 use flynn_types::discoverd::HOST_SERVICE;
-use flynn_types::router::StreamEvent;
 use flynn_types::secret::Secret;
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
+use tokio::sync::watch;
 use tracing::debug;
 
 use super::{Config, Inbox, host_client};
@@ -25,12 +27,26 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most events of one router that are queued together.
 const MAX_BATCH: usize = 256;
+/// This many routers are asked at once. The others wait a moment for the first snapshot, which they then need not send.
+const EAGER_ROUTERS: usize = 3;
+const FIRST_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Events = Pin<Box<dyn Stream<Item = Result<StreamEvent, ClientError>> + Send>>;
+type Events = Pin<Box<dyn Stream<Item = Result<Item, ClientError>> + Send>>;
+
+/// The snapshot that some router has sent last. The digest is empty until then.
+#[derive(Clone, Default)]
+struct KnownSnapshot {
+    digest: String,
+    snapshot: Arc<Snapshot>,
+}
 
 /// Follows all routers.
 pub(super) fn watch(inbox: &Inbox, config: &Config) {
-    let connector = Connector { discoverd: config.discoverd.clone(), key: config.host_auth_key.clone() };
+    let connector = Connector {
+        discoverd: config.discoverd.clone(),
+        key: config.host_auth_key.clone(),
+        known: watch::Sender::default(),
+    };
     let inbox = inbox.clone();
     let mut watch = config.discoverd.watch(ROUTER_SERVICE);
     inbox.clone().spawn(async move {
@@ -41,7 +57,9 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
             match event.kind {
                 EventKind::Up | EventKind::Update if !followed.contains_key(&router.id) => {
                     let events = follow(inbox.clone(), connector.clone(), router.id.clone(), router.addr);
-                    followed.insert(router.id, inbox.spawn_guarded(events));
+                    let delay = if followed.len() < EAGER_ROUTERS { Duration::ZERO } else { FIRST_SNAPSHOT_TIMEOUT };
+                    let turn = wait_for_snapshot(connector.known.subscribe(), delay);
+                    followed.insert(router.id, inbox.spawn_guarded(turn.then(|()| events)));
                 }
                 EventKind::Down => {
                     followed.remove(&router.id);
@@ -53,34 +71,26 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
     });
 }
 
+async fn wait_for_snapshot(mut known: watch::Receiver<KnownSnapshot>, limit: Duration) {
+    let arrival = known.wait_for(|known| !known.digest.is_empty());
+    let _ = tokio::time::timeout(limit, arrival).await; // routers of earlier versions send none
+}
+
 async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
-        match connector.open(&addr).await {
-            Ok(events) => forward(&inbox, &id, events, &mut backoff).await,
+        match connector.events(&id, &addr).await {
+            Ok(events) => {
+                inbox.put(Event::RouterUp(id.clone())).await;
+                let mut batches = events.ready_chunks(MAX_BATCH);
+                while let Some(batch) = batches.next().await {
+                    backoff.reset();
+                    inbox.put_router_batch(batch).await;
+                }
+            }
             Err(err) => debug!(router = id, %err, "cannot read the router's events"),
         }
         tokio::time::sleep(backoff.pause()).await;
-    }
-}
-
-/// Queues a router's events until its stream ends.
-async fn forward(inbox: &Inbox, id: &str, events: Events, backoff: &mut Backoff) {
-    inbox.put(Event::RouterUp(id.to_owned())).await;
-
-    let mut batches = events.ready_chunks(MAX_BATCH);
-    while let Some(results) = batches.next().await {
-        let mut batch = Vec::with_capacity(results.len());
-        for result in results {
-            match result {
-                Ok(event) => {
-                    backoff.reset();
-                    batch.push(Event::Router { router: id.to_owned(), event });
-                }
-                Err(err) => debug!(router = id, %err, "cannot read the router's events"),
-            }
-        }
-        inbox.put_router_batch(batch).await;
     }
 }
 
@@ -89,24 +99,52 @@ async fn forward(inbox: &Inbox, id: &str, events: Events, backoff: &mut Backoff)
 struct Connector {
     discoverd: Client,
     key: Option<Secret>,
+    known: watch::Sender<KnownSnapshot>,
 }
 
 impl Connector {
+    /// Opens a router's stream, and translates its items.
+    async fn events(&self, id: &str, addr: &str) -> Result<impl Stream<Item = Event> + Unpin, ClientError> {
+        let offered = self.known.borrow().clone();
+        let items = self.open(addr, &format!("/events?types={EVENT_TYPES}&snapshot={}", offered.digest)).await?;
+        Ok(items.filter_map(move |item| {
+            let item = item.inspect_err(|err| debug!(router = id, %err, "cannot read the router's events"));
+            std::future::ready(item.ok().map(|item| self.translate(id.to_owned(), item, &offered)))
+        }))
+    }
+
+    fn translate(&self, router: String, item: Item, offered: &KnownSnapshot) -> Event {
+        match item {
+            Item::Event(event) => Event::Router { router, event: *event },
+            Item::Opening(Opening { snapshot: None, .. }) => {
+                Event::RouterSnapshot { router, snapshot: Arc::clone(&offered.snapshot) }
+            }
+            Item::Opening(Opening { snapshot: Some(snapshot), digest }) => {
+                let snapshot = Arc::new(snapshot);
+                self.known.send_replace(KnownSnapshot { digest, snapshot: Arc::clone(&snapshot) });
+                Event::RouterSnapshot { router, snapshot }
+            }
+        }
+    }
+
     /// Opens a router's event stream through the first path that works:
     ///
     /// 1. The API of its host, whose port is open between hosts. Hosts of earlier versions do not relay events.
     /// 2. Its host's address in the overlay network, which tunnels through firewalls.
     /// 3. Its own port, which firewalls between hosts may block.
-    async fn open(&self, addr: &str) -> Result<Events, ClientError> {
-        let url = |addr: &str| format!("http://{addr}/events?types={EVENT_TYPES}");
+    async fn open(&self, addr: &str, path: &str) -> Result<Events, ClientError> {
+        let url = |addr: &str| format!("http://{addr}{path}");
         let client = flynn_http::Client::new("").with_timeout(OPEN_TIMEOUT);
         if let Some(host) = self.host_at(addr).await {
-            match tokio::time::timeout(OPEN_TIMEOUT, host.router_events(EVENT_TYPES)).await {
+            let relay = flynn_http::Client::new(&format!("http://{host}"));
+            let relay = self.key.as_ref().map_or(relay.clone(), |key| relay.with_basic_auth(key.expose()));
+            match tokio::time::timeout(OPEN_TIMEOUT, relay.events(&format!("/host/router{path}"))).await {
                 Ok(Ok(events)) => return Ok(Box::pin(events)),
                 Ok(Err(err)) => debug!(addr, %err, "the router's host does not relay events"),
                 Err(_) => debug!(addr, "the router's host is unreachable"),
             }
-            if let Some(overlay) = overlay_address(&host, addr).await
+            if let Some(host) = host_client(&host, self.key.as_ref())
+                && let Some(overlay) = overlay_address(&host, addr).await
                 && let Ok(events) = client.events(&url(&overlay)).await
             {
                 return Ok(Box::pin(events));
@@ -115,12 +153,12 @@ impl Connector {
         Ok(Box::pin(client.events(&url(addr)).await?))
     }
 
-    /// Returns a client of the host that has the router's IP address.
-    async fn host_at(&self, router: &str) -> Option<flynn_host_client::Client> {
+    /// Returns the API address of the host that has the router's IP address.
+    async fn host_at(&self, router: &str) -> Option<String> {
         let ip = router.parse::<SocketAddr>().ok()?.ip();
         let hosts = self.discoverd.instances(HOST_SERVICE).await.ok()?;
         let host = hosts.iter().find(|host| host.addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip() == ip))?;
-        host_client(&host.addr, self.key.as_ref())
+        Some(host.addr.clone())
     }
 }
 

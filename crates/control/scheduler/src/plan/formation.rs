@@ -33,7 +33,7 @@ impl<'a> Draft<'a> {
                         .types
                         .iter()
                         .filter_map(|kind| kind.service.as_deref())
-                        .any(|name| world.routing.is_routed(name))
+                        .any(|name| world.routing.routers.is_routed(name))
                 };
                 (!is_system, !has_route())
             });

@@ -13,7 +13,7 @@ impl Draft<'_> {
         for index in &self.world.dirty.stopping {
             let job = &self.world.jobs[*index];
             self.actions.push(match job.phase {
-                Phase::Stopping { step: StopStep::Due, .. } if self.world.routing.is_backend(job.uuid) => {
+                Phase::Stopping { step: StopStep::Due, .. } if self.world.routing.routers.is_backend(job.uuid) => {
                     Action::Deregister { job: *index }
                 }
                 _ => Action::Terminate { job: *index },

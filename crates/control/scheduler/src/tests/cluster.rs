@@ -100,6 +100,18 @@ impl Cluster {
     }
 
     pub(super) fn start_scheduler(&mut self, seed: u128) {
+        let number = self.add_scheduler(seed);
+        self.event_to(number, Event::Leader { ours: number == self.leader, term: self.term });
+        self.after(Duration::ZERO, Delivery::Sync { scheduler: number });
+    }
+
+    /// Starts a scheduler that has not learned yet who leads.
+    pub(super) fn start_unregistered_scheduler(&mut self, seed: u128) {
+        let scheduler = self.add_scheduler(seed);
+        self.after(Duration::ZERO, Delivery::Sync { scheduler });
+    }
+
+    fn add_scheduler(&mut self, seed: u128) -> usize {
         let number = self.schedulers.len();
         self.schedulers.push(Scheduler { world: World::new(seed), alive: true });
         for id in self.hosts.keys().cloned().collect::<Vec<_>>() {
@@ -116,9 +128,7 @@ impl Cluster {
             self.event_to(number, Event::Volume(Box::new(volume)));
         }
         self.event_to(number, Event::VolumesCurrent);
-        let event = Event::Leader { ours: number == self.leader, term: self.term };
-        self.event_to(number, event);
-        self.after(Duration::ZERO, Delivery::Sync { scheduler: number });
+        number
     }
 
     pub(super) fn world(&self) -> &World {

@@ -210,6 +210,23 @@ fn a_scheduler_that_takes_over_compares_at_once() {
 }
 
 #[test]
+fn a_restarted_scheduler_writes_only_the_jobs_that_the_controller_lacks() {
+    let (mut cluster, _, job) = with_one_job();
+    cluster.scale("shop", "r1", &[("web", 5)]);
+    cluster.run(Duration::from_secs(40));
+    cluster.schedulers[0].alive = false;
+    cluster.controller.jobs.remove(&job);
+    cluster.committed.clear();
+
+    cluster.start_unregistered_scheduler(7);
+    cluster.settle();
+    cluster.lead(1);
+    cluster.run(Duration::from_secs(1));
+    assert!(cluster.controller.jobs.contains_key(&job));
+    assert_eq!(cluster.committed.iter().filter(|action| matches!(action, Action::Save { .. })).count(), 1);
+}
+
+#[test]
 fn a_job_that_the_controller_lost_is_written_again_and_a_stop_is_asked_for_again() {
     let (mut cluster, _, job) = with_one_job();
     cluster.controller.jobs.clear();

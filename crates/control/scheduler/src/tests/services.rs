@@ -1,8 +1,10 @@
 //! When a job serves, and how it is taken out of service; sinks.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_router_snapshot::Snapshot;
 use flynn_types::controller::Sink;
 use flynn_types::host::SinkInfo;
 use flynn_types::id::{HostId, JobUuid};
@@ -90,6 +92,27 @@ fn all_routers_with_a_route_have_to_know_the_backend() {
     assert_eq!(phase(&cluster, job), "starting", "one of two");
     backend(&mut cluster, "router2", StreamEventKind::BackendUp, &host, job);
     assert_eq!(phase(&cluster, job), "up");
+}
+
+#[test]
+fn a_job_is_drained_by_every_router_that_had_it_in_its_snapshot() {
+    let mut cluster = with_service(&["router1", "router2"]);
+    cluster.settle();
+    let (host, job) = cluster.only("shop", "r1", "web");
+    let snapshot = Arc::new(Snapshot { routes: [("route".into(), "shop-web".into())].into(), jobs: [job].into() });
+    for (router, expected) in [("router1", "starting"), ("router2", "up")] {
+        cluster.event(&Event::RouterUp(router.into()));
+        cluster.event(&Event::RouterSnapshot { router: router.into(), snapshot: Arc::clone(&snapshot) });
+        cluster.settle();
+        assert_eq!(phase(&cluster, job), expected);
+    }
+
+    cluster.scale("shop", "r1", &[("web", 0)]);
+    cluster.settle();
+    for (router, running) in [("router1", 1), ("router2", 0)] {
+        backend(&mut cluster, router, StreamEventKind::BackendDrained, &host, job);
+        assert_eq!(cluster.count("shop", "r1", "web"), running);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod formation;
 mod host;
 mod ids;
 mod job;
+mod routers;
 mod routing;
 mod scale;
 mod volume;

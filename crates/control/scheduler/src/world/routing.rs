@@ -1,11 +1,11 @@
 //! Tracks which jobs are registered in discovery and receive traffic from routers.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use flynn_types::id::JobUuid;
-use flynn_types::router::{StreamEvent, StreamEventKind};
 
+use super::routers::Routers;
 use crate::time::Time;
 
 /// How long to wait for routers to add a backend, or to drain one.
@@ -18,38 +18,7 @@ pub(crate) struct Routing {
     services: BTreeMap<String, BTreeMap<String, JobUuid>>,
     /// Since when a job is registered.
     up: HashMap<JobUuid, Time>,
-    routers: BTreeMap<String, Router>,
-}
-
-#[derive(Clone, Default)]
-struct Router {
-    /// Service by route.
-    routes: HashMap<String, String>,
-    /// The number of routes to each service that has one.
-    route_counts: HashMap<String, usize>,
-    /// Jobs it sends requests to, and whether it still does.
-    backends: HashMap<JobUuid, Backend>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Backend {
-    Up,
-    Down,
-}
-
-impl Router {
-    fn set_route(&mut self, id: &str, service: &str) {
-        self.remove_route(id);
-        self.routes.insert(id.to_owned(), service.to_owned());
-        *self.route_counts.entry(service.to_owned()).or_default() += 1;
-    }
-
-    fn remove_route(&mut self, id: &str) {
-        let Some(service) = self.routes.remove(id) else { return };
-        if let Some(count @ 2..) = self.route_counts.remove(&service) {
-            self.route_counts.insert(service, count - 1);
-        }
-    }
+    pub(crate) routers: Routers,
 }
 
 impl Routing {
@@ -77,56 +46,12 @@ impl Routing {
         }
     }
 
-    /// Resets a router's state when its event stream opens.
-    pub(crate) fn router_up(&mut self, router: &str) {
-        self.routers.insert(router.to_owned(), Router::default());
-    }
-
-    /// Forgets a router and returns its backends, which no longer wait for it.
-    pub(crate) fn router_down(&mut self, router: &str) -> Vec<JobUuid> {
-        let backends = self.routers.remove(router).map(|router| router.backends).unwrap_or_default();
-        BTreeSet::from_iter(backends.into_keys()).into_iter().collect()
-    }
-
-    /// Applies a router's event. Returns the affected job.
-    pub(crate) fn router_event(&mut self, router: &str, event: &StreamEvent) -> Option<JobUuid> {
-        let router = self.routers.entry(router.to_owned()).or_default();
-        if let Some(route) = &event.route {
-            match event.event {
-                // Routers announce the backends only of such routes.
-                StreamEventKind::Set if route.drain_backends => router.set_route(&route.id, &route.service),
-                StreamEventKind::Set | StreamEventKind::Remove => router.remove_route(&route.id),
-                StreamEventKind::BackendUp | StreamEventKind::BackendDown | StreamEventKind::BackendDrained => {}
-            }
-        }
-        let backend = event.backend.as_ref()?;
-        let job = JobUuid::from_job_id(&backend.job_id)?;
-        let state = match event.event {
-            StreamEventKind::BackendUp => Some(Backend::Up),
-            StreamEventKind::BackendDown => Some(Backend::Down),
-            StreamEventKind::BackendDrained => None,
-            StreamEventKind::Set | StreamEventKind::Remove => return None,
-        };
-        match state {
-            Some(state) => router.backends.insert(job, state),
-            None => router.backends.remove(&job),
-        };
-        Some(job)
-    }
-
     /// Succeeds if the job is ready for traffic. Otherwise returns when the wait for routers times out, or `None` if
     /// the job is not registered.
     pub(crate) fn serves(&self, service: &str, job: JobUuid, now: Time) -> Result<(), Option<Time>> {
         let since = *self.up.get(&job).ok_or(None)?;
-        let mut with_route = self.routers.values().filter(|router| router.route_counts.contains_key(service));
-        let all_up = with_route.all(|router| router.backends.get(&job) == Some(&Backend::Up));
         let limit = since + ROUTER_TIMEOUT;
-        if all_up || now >= limit { Ok(()) } else { Err(Some(limit)) }
-    }
-
-    /// Whether a route leads to the service.
-    pub(crate) fn is_routed(&self, service: &str) -> bool {
-        self.routers.values().any(|router| router.route_counts.contains_key(service))
+        if self.routers.all_send_to(service, job) || now >= limit { Ok(()) } else { Err(Some(limit)) }
     }
 
     /// Whether some service has the job.
@@ -134,15 +59,8 @@ impl Routing {
         self.up.contains_key(&job)
     }
 
-    /// Whether some router may still send requests to the job.
-    pub(crate) fn is_backend(&self, job: JobUuid) -> bool {
-        self.routers.values().any(|router| router.backends.contains_key(&job))
-    }
-
     pub(crate) fn forget(&mut self, job: JobUuid) {
         self.up.remove(&job);
-        for router in self.routers.values_mut() {
-            router.backends.remove(&job);
-        }
+        self.routers.forget(job);
     }
 }

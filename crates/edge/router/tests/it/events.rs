@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flynn_router::{Limits, Settings};
+use flynn_router_snapshot::{Item, Opening};
 use flynn_types::router::{Certificate, Route, StreamEvent, StreamEventKind};
 
 use crate::backend::Backend;
@@ -24,6 +25,17 @@ impl Subscriber {
     }
 
     async fn next(&mut self) -> StreamEvent {
+        let Item::Event(event) = self.next_item().await else { panic!("an opening instead of an event") };
+        *event
+    }
+
+    async fn with_snapshot(rig: &Rig, known_digest: &str) -> (Self, Opening) {
+        let mut subscriber = Self::new(rig, &format!("{ALL}&snapshot={known_digest}")).await;
+        let Item::Opening(opening) = subscriber.next_item().await else { panic!("an event instead of the opening") };
+        (subscriber, opening)
+    }
+
+    async fn next_item(&mut self) -> Item {
         loop {
             let line = self.0.line().await.expect("the stream goes on");
             if let Some(data) = line.strip_prefix("data: ") {
@@ -80,6 +92,22 @@ async fn a_late_subscriber_gets_the_current_state_of_draining_routes() {
     let mut summaries = subscriber.summaries(3).await;
     summaries.sort();
     assert_eq!(summaries, ["backend-down 10.0.0.1:3", "backend-drained 10.0.0.1:3", "remove third.com/"]);
+}
+
+#[tokio::test]
+async fn a_scheduler_gets_the_state_of_a_second_router_only_if_it_differs() {
+    let start = || Rig::start(vec![draining("example.com", "s")], vec![members("s", &[])]);
+    let (first, second) = (start().await, start().await);
+    let (_, known) = Subscriber::with_snapshot(&first, "").await;
+    assert_eq!(known.snapshot.unwrap().routes["example.com/"], "s");
+
+    let (mut subscriber, opening) = Subscriber::with_snapshot(&second, &known.digest).await;
+    assert_eq!(opening.snapshot, None);
+    second.set(draining("other.com", "s")).await;
+    assert_eq!(subscriber.summaries(1).await, ["set other.com/"]);
+
+    let (_, opening) = Subscriber::with_snapshot(&second, &known.digest).await;
+    assert_eq!(opening.snapshot.unwrap().routes.len(), 2);
 }
 
 #[tokio::test]
