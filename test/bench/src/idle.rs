@@ -23,6 +23,8 @@ struct Process {
     name: String,
     /// Proportional set size in KiB.
     pss: f64,
+    /// The part of it that is programs and libraries, which the kernel can drop and read again.
+    file_pss: f64,
     /// Clock ticks of CPU so far: its own, and those of children that have exited.
     own: f64,
     exited: f64,
@@ -58,6 +60,8 @@ pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<
         table.note(&format!("idle: {name} ({})", row.count), &text, "-");
     }
     table.bound_median("idle platform, MB PSS", &memory, 120.0);
+    let files: f64 = last.values().map(|process| process.file_pss / 1024.0).sum();
+    table.note("of that, cached programs and libraries, MB", &format!("{files:.1}"), "-");
     table.bound_median("idle platform, % of a core", &cpu, 1.0);
     Ok(())
 }
@@ -105,7 +109,8 @@ fn processes(platform: &Platform) -> anyhow::Result<Processes> {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "ticks since the machine started")]
         let started = field(22) as u64;
         let (own, exited) = (field(14) + field(15), field(16) + field(17));
-        found.insert((pid, started), Process { name: name(&read("cmdline")), pss, own, exited });
+        let file_pss = rollup(pid, "Pss_File:").unwrap_or_default();
+        found.insert((pid, started), Process { name: name(&read("cmdline")), pss, file_pss, own, exited });
     }
     Ok(found)
 }
@@ -127,7 +132,7 @@ mod tests {
     use super::*;
 
     fn process(name: &str, own: f64, exited: f64) -> Process {
-        Process { name: name.to_owned(), pss: 1024.0, own, exited }
+        Process { name: name.to_owned(), pss: 1024.0, file_pss: 0.0, own, exited }
     }
 
     #[test]

@@ -59,6 +59,12 @@ impl<'a> Company<'a> {
         Ok(text)
     }
 
+    /// The shell takes the time, because starting a process from this one takes longer with each simulated job.
+    pub(super) fn time(&self, command: &str) -> anyhow::Result<Duration> {
+        let output = self.run(&format!("start=$(date +%s%N); {command}; echo $(($(date +%s%N) - start))"))?;
+        Ok(Duration::from_nanos(output.lines().last().unwrap_or_default().parse()?))
+    }
+
     /// Runs SQL in the controller's database. A job of `flynn pg psql` would be placed on a simulated host.
     fn query(&self, statement: &str) -> anyhow::Result<String> {
         let server = self.platform.database().ok().and_then(|state| state.primary).context("no primary")?.addr;
@@ -123,12 +129,11 @@ impl<'a> Company<'a> {
     pub(super) fn restart_scheduler(&self) -> anyhow::Result<()> {
         let host = self.platform.cluster.host(0);
         let node = Node::of(host);
-        let mut jobs = block_on(node.api().jobs(true))?.into_values().map(|active| active.job);
-        let mut job = jobs.find(|job| job.meta(metadata::TYPE) == "scheduler").context("no scheduler runs")?;
+        let mut jobs = block_on(node.api().jobs(true))?.into_values();
+        let old = jobs.find(|active| active.job.meta(metadata::TYPE) == "scheduler").context("no scheduler runs")?;
+        node.stop(&old.job.id)?;
+        node.add(&old.again(&JobId::new(&host.id().parse::<HostId>()?, uuid::Uuid::new_v4())))?;
 
-        node.stop(&job.id)?;
-        job.id = JobId::new(&host.id().parse::<HostId>()?, uuid::Uuid::new_v4()).to_string();
-        node.add(&job)?;
         self.run(&format!(
             "for count in {} {JOBS_PER_APP}; do flynn -a app0 scale web=$count,kind=simulated; done",
             JOBS_PER_APP + 1

@@ -4,7 +4,7 @@ mod company;
 mod host;
 mod routers;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
 use flynn_harness::ClusterOptions;
@@ -70,9 +70,11 @@ fn measure_at(company: &mut Company<'_>, hosts: usize, rounds: usize) -> anyhow:
 
     for app in company.apps.iter().rev().take(rounds * APPS_PER_ROUND) {
         for (command, times) in COMMANDS.into_iter().zip(&mut results.commands) {
-            let started_at = Instant::now();
-            company.run(&format!("flynn -a {} {}", app.name, command.replace("set", "set COLOUR=blue")))?;
-            times.push_ms(started_at.elapsed());
+            times.push_ms(company.time(&format!(
+                "flynn -a {} {}",
+                app.name,
+                command.replace("set", "set COLOUR=blue")
+            ))?);
         }
 
         let release = platform.release(app, &server("two"))?;
