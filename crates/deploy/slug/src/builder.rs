@@ -40,6 +40,7 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
     // A receiver of an earlier version lists no folders.
     let folder_ids = receiver.get_json("/folders", "list the large folders").await.unwrap_or_default();
     let mut workspace = Workspace::take(dirs, &order.stack, folder_ids);
+    workspace.update_folders(receiver, &dirs.app).await.map_err(FileError::at("remove old files from", &dirs.app))?;
     let (source, cache_origin) = tokio::join!(
         fetch_source(receiver, dirs, &workspace),
         cache::fetch(receiver, dirs, &order.stack, workspace.stored_cache)

@@ -97,12 +97,23 @@ pub(crate) fn large_dirs(parent: &Path, bytes: u64) -> io::Result<Vec<OsString>>
     for entry in std::fs::read_dir(parent)? {
         let entry = entry?;
         // Does not follow symlinks.
-        if entry.metadata()?.is_dir() && summarize(&entry.path())?.bytes >= bytes {
+        if entry.metadata()?.is_dir() && has_at_least(&entry.path(), bytes)? {
             large.push(entry.file_name());
         }
     }
     large.sort();
     Ok(large)
+}
+
+/// Reads only as many entries as it takes. Hard-linked files count once.
+fn has_at_least(dir: &Path, bytes: u64) -> io::Result<bool> {
+    let mut found = 0;
+    let mut inodes = HashSet::new();
+    let walked = for_each_file(dir, |_, metadata| {
+        found += if inodes.insert(metadata.ino()) { metadata.len() } else { 0 };
+        if found < bytes { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+    });
+    if found < bytes { walked.map(|()| false) } else { Ok(true) }
 }
 
 /// Hex digest of a file's bytes.

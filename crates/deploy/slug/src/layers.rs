@@ -1,5 +1,6 @@
 //! Packs the app's directory into the slug's layers, usually one.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,7 +10,7 @@ use flynn_types::build::{FOLDER, NewLayer};
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
 
 use crate::dirs::BuildDirs;
-use crate::workspace::Workspace;
+use crate::workspace::{Contents, Workspace};
 use crate::{BuildError, files, output, user};
 
 /// The app's directory at run time.
@@ -62,10 +63,16 @@ pub(crate) fn pack(
     let mut layers = Vec::new();
     let mut reused = Vec::new();
     for name in &large {
-        let digest = workspace.digest_of(app, name).map_err(FileError::at("read", &app.join(name)))?;
-        if let Some(layer) = previous.iter().find(|layer| layer.meta.get(FOLDER) == Some(&digest)) {
-            layers.push(Layer::Reused(layer.clone()));
-            reused.push(name.to_string_lossy());
+        let contents = workspace.contents_of(app, name, |digest| find_folder(previous, digest).is_some());
+        let contents = contents.map_err(FileError::at("read", &app.join(name)))?;
+        if let Some(layer) = find_folder(previous, &contents.digest) {
+            layers.push(layer);
+            if contents.patch.is_empty() {
+                reused.push(name.to_string_lossy());
+            } else {
+                layers.push(pack_patch(app, &contents, dirs.slug(layers.len()), time, previous)?);
+                reused.push(format!("most of {}", name.display()).into());
+            }
             continue;
         }
         let file = dirs.slug(layers.len());
@@ -73,7 +80,7 @@ pub(crate) fn pack(
         // Keep the parent directory in the paths, as tar does.
         squash.current_dir(app.parent().unwrap_or(app)).arg("-no-strip");
         run(squash)?;
-        layers.push(Layer::from_file(file, digest, previous)?);
+        layers.push(Layer::from_file(file, contents.digest, previous)?);
     }
     let file = dirs.slug(layers.len());
     let mut squash = squash(&[app, &etc], &file, time);
@@ -87,6 +94,31 @@ pub(crate) fn pack(
         output::line(format_args!("As in the last one: {}", reused.join(", ")));
     }
     Ok(layers)
+}
+
+fn find_folder(previous: &[ImageLayer], digest: &str) -> Option<Layer> {
+    previous.iter().find(|layer| layer.meta.get(FOLDER).is_some_and(|own| own == digest)).cloned().map(Layer::Reused)
+}
+
+/// Returns the layer that turns a folder's earlier layer into its current files.
+fn pack_patch(
+    app: &Path,
+    contents: &Contents,
+    file: PathBuf,
+    time: u64,
+    previous: &[ImageLayer],
+) -> Result<Layer, BuildError> {
+    let key = format!("{}-{}", contents.digest, contents.id);
+    if let Some(layer) = find_folder(previous, &key) {
+        return Ok(layer);
+    }
+
+    let tar = file.with_extension("tar");
+    let input = contents.patch.write_tar(app, &tar).and_then(|()| File::open(&tar));
+    let mut squash = squash(&[Path::new("-")], &file, time);
+    squash.arg("-tar").stdin(input.map_err(FileError::at("write", &tar))?);
+    run(squash)?;
+    Layer::from_file(file, key, previous)
 }
 
 /// Returns a `mksquashfs` command, to which callers may add options.

@@ -9,7 +9,7 @@
 //!
 //! **Invariant:** the runner replaces itself with the command, which gets the signals and sets the exit status.
 //! **Invariant:** app and buildpack code runs as the user `flynn`, which cannot read the receiver's URL.
-//! **Invariant:** builds of equal code that produce equal files produce equal layers.
+//! **Invariant:** builds of equal code that produce equal files produce equal layers, unless they reuse earlier ones.
 
 #![forbid(unsafe_code)]
 
@@ -24,6 +24,7 @@ mod files;
 mod hook;
 mod layers;
 mod output;
+mod patch;
 mod processes;
 mod procfile;
 mod resource_limits;

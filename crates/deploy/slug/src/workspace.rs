@@ -11,11 +11,13 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use flynn_receiver_client::Receiver;
 use serde::{Deserialize, Serialize};
 
 use crate::cache::StoredCache;
 use crate::dirs::BuildDirs;
 use crate::files;
+use crate::patch::Patch;
 
 const INDEX: &str = "index.json";
 const CACHE: &str = "cache";
@@ -26,8 +28,19 @@ const CLOCK_TICK_INTERVAL: Duration = Duration::from_millis(10);
 struct Index {
     stack: String,
     stored_cache: Option<StoredCache>,
-    /// By the id of each folder, which is also its name in the workspace.
-    digests: BTreeMap<String, String>,
+    /// By name. In the workspace, a folder has its id as its name.
+    #[serde(default)]
+    folders: BTreeMap<String, Contents>,
+}
+
+/// Describes the files of a large folder.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    /// The receiver's id of these files. Empty for a folder that the build has made or changed.
+    pub(crate) id: String,
+    /// Of the files without the patch.
+    pub(crate) digest: String,
+    pub(crate) patch: Patch,
 }
 
 #[derive(Default)]
@@ -41,8 +54,8 @@ pub(crate) struct Workspace {
 struct Folder {
     name: String,
     id: String,
-    /// Of its files. Until the slug is packed, only folders from the workspace have one.
-    digest: Option<String>,
+    /// Until the slug is packed, it is known only for folders from the workspace.
+    contents: Option<Contents>,
     change_mark: Option<u64>,
 }
 
@@ -60,13 +73,28 @@ impl Workspace {
             workspace.stored_cache = index.stored_cache;
         }
         for (name, id) in folder_ids {
-            let digest = index.digests.remove(&id);
-            let digest = digest.filter(|_| move_dir(&dirs.workspace.join(&id), &dirs.app.join(&name)).is_ok());
-            workspace.folders.push(Folder { name, id, digest, change_mark: None });
+            let contents = index.folders.remove(&name);
+            let contents =
+                contents.filter(|kept| move_dir(&dirs.workspace.join(&kept.id), &dirs.app.join(&name)).is_ok());
+            workspace.folders.push(Folder { name, id, contents, change_mark: None });
         }
 
         let _ = fs::remove_dir_all(&dirs.workspace); // a first build has none
         workspace
+    }
+
+    /// Applies the changes that the restored folders lack. A folder for which that fails is deleted.
+    pub(crate) async fn update_folders(&mut self, receiver: &Receiver, app: &Path) -> io::Result<()> {
+        for folder in &mut self.folders {
+            let Some(kept) = folder.contents.as_mut().filter(|kept| kept.id != folder.id) else { continue };
+            if kept.patch.fetch(receiver, app, &kept.id).await.is_some() {
+                kept.id.clone_from(&folder.id);
+            } else {
+                folder.contents = None;
+                fs::remove_dir_all(app.join(&folder.name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the ids of the folders that need no fetching.
@@ -79,7 +107,7 @@ impl Workspace {
     }
 
     fn restored(&self) -> impl Iterator<Item = &Folder> {
-        self.folders.iter().filter(|folder| folder.digest.is_some())
+        self.folders.iter().filter(|folder| folder.contents.is_some())
     }
 
     /// Runs the build, and forgets the folders in which it has changed anything.
@@ -96,12 +124,23 @@ impl Workspace {
         built
     }
 
-    /// Returns the digest of any folder at the top of the app, without reading it if that is known.
-    pub(crate) fn digest_of(&mut self, app: &Path, name: &OsStr) -> io::Result<String> {
-        match self.folders.iter_mut().find(|folder| name == folder.name.as_str()) {
-            Some(Folder { digest: Some(digest), .. }) => Ok(digest.clone()),
-            Some(folder) => Ok(folder.digest.insert(files::digest_of_dir(app, name)?).clone()),
-            None => files::digest_of_dir(app, name),
+    /// Describes any folder at the top of the app, without reading it if possible. The result has a patch only if there is a
+    /// layer for its digest.
+    pub(crate) fn contents_of(
+        &mut self,
+        app: &Path,
+        name: &OsStr,
+        has_layer: impl Fn(&str) -> bool,
+    ) -> io::Result<Contents> {
+        let read = |id| files::digest_of_dir(app, name).map(|digest| Contents { id, digest, patch: Patch::default() });
+        let Some(folder) = self.folders.iter_mut().find(|folder| name == folder.name.as_str()) else {
+            return read(String::new());
+        };
+        match &folder.contents {
+            Some(kept) if kept.patch.is_empty() || (has_layer(&kept.digest) && kept.patch.is_small(app)) => {
+                Ok(kept.clone())
+            }
+            _ => Ok(folder.contents.insert(read(folder.id.clone())?).clone()),
         }
     }
 
@@ -116,10 +155,10 @@ impl Workspace {
         if index.stored_cache.is_some() {
             move_dir(&dirs.cache(), &dirs.workspace.join(CACHE))?;
         }
-        for Folder { name, id, digest, .. } in self.folders {
-            let Some(digest) = digest else { continue };
-            move_dir(&dirs.app.join(name), &dirs.workspace.join(&id))?;
-            index.digests.insert(id, digest);
+        for Folder { name, contents, .. } in self.folders {
+            let Some(contents) = contents else { continue };
+            move_dir(&dirs.app.join(&name), &dirs.workspace.join(&contents.id))?;
+            index.folders.insert(name, contents);
         }
         fs::write(dirs.workspace.join(INDEX), serde_json::to_vec(&index)?)
     }

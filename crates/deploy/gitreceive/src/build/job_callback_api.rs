@@ -33,6 +33,7 @@ use uuid::Uuid;
 use crate::config::Config;
 use crate::deploy_request::DeployRequest;
 use crate::git::export_commit;
+use crate::git::folder_changes::FolderChanges;
 use crate::git::large_folders::LargeFolders;
 
 /// The slug layers' directory in the blob store.
@@ -113,6 +114,8 @@ impl BuildJobApi {
             .route("/order", get(get_order))
             .route("/source", get(get_source))
             .route("/folders", get(get_folders))
+            .route("/folders/{id}/changes", get(get_changes))
+            .route("/folders/{id}/files", get(get_changed_files))
             .route("/cache", get(get_cache).put(put_cache))
             .route("/layer/{id}", put(add_layer))
             .route("/secrets", post(ask_for_secrets))
@@ -150,6 +153,25 @@ async fn get_order(State(state): State<Arc<ApiState>>) -> axum::Json<BuildOrder>
 
 async fn get_folders(State(state): State<Arc<ApiState>>) -> axum::Json<BTreeMap<String, String>> {
     axum::Json(state.large_folders.as_ref().map(|folders| folders.ids.clone()).unwrap_or_default())
+}
+
+async fn get_changes(
+    State(state): State<Arc<ApiState>>,
+    extract::Path(id): extract::Path<String>,
+) -> Result<Response, Failure> {
+    let (_, changes) = state.changes_since(&id).await?;
+    Ok(axum::Json(changes.paths).into_response())
+}
+
+async fn get_changed_files(
+    State(state): State<Arc<ApiState>>,
+    extract::Path(id): extract::Path<String>,
+) -> Result<Body, Failure> {
+    let (folders, changes) = state.changes_since(&id).await?;
+    if changes.new_files.is_empty() {
+        return Ok(Body::empty());
+    }
+    Ok(Body::from_stream(folders.stream_files(&changes.new_files).map_err(|err| internal("export the source", &err))?))
 }
 
 async fn get_source(
@@ -262,6 +284,12 @@ async fn finish(State(state): State<Arc<ApiState>>, Json(mut result): Json<Build
 }
 
 impl ApiState {
+    async fn changes_since(&self, folder_id: &str) -> Result<(&LargeFolders, FolderChanges), ApiError> {
+        let not_found = || ApiError::object_not_found("this folder has to be fetched whole");
+        let folders = self.large_folders.as_ref().ok_or_else(not_found)?;
+        Ok((folders, folders.changes_since(folder_id).await.ok_or_else(not_found)?))
+    }
+
     fn stage_job(&self) -> Result<&StageJob, ApiError> {
         self.stage_job.as_ref().ok_or_else(|| ApiError::object_not_found("this build has no Dockerfile"))
     }

@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 use tokio_util::io::ReaderStream;
 
+use crate::git::folder_changes::FolderChanges;
 use crate::git::{self, GitError};
 
 /// The same as for a folder to get its own layer.
@@ -18,13 +19,13 @@ const MIN_FOLDER_BYTES: u64 = 32 << 20;
 const MAX_FOLDERS: usize = 8;
 /// The receiver reads these files, and follows them if they are links.
 const SCANNED_FILES: [&str; 4] = ["app.json", "Dockerfile", ".dockerignore", "Dockerfile.dockerignore"];
-const ATTRIBUTES: &str = ".gitattributes";
+pub(super) const ATTRIBUTES: &str = ".gitattributes";
 
 /// The large folders at the top of a commit.
 #[derive(Clone, Debug)]
 pub struct LargeFolders {
     commit: String,
-    /// By name. An id changes with the folder's name and with any of its exported files.
+    /// By name. An id is the folder's tree in git, a hyphen, and a digest of all else that affects its exported files.
     pub(crate) ids: BTreeMap<String, String>,
 }
 
@@ -34,9 +35,10 @@ impl LargeFolders {
         let listing = git::output_in_hook(&["ls-tree", "-r", "-t", "--long", "-z", commit]).await?;
         let Some(ids) = ids_in(&listing).filter(|ids| !ids.is_empty()) else { return Ok(None) };
 
-        let search = ["grep", "--quiet", "filter=lfs", commit, "--", "*.gitattributes"];
-        let uses_lfs = listing.contains(ATTRIBUTES) && git::output_in_hook(&search).await.is_ok();
-        Ok((!uses_lfs).then(|| Self { commit: commit.to_owned(), ids }))
+        // With these attributes, a tree alone does not determine the exported files.
+        let search = ["grep", "--quiet", "-e", "filter=lfs", "-e", "export-subst", commit, "--", "*.gitattributes"];
+        let is_rewritten = listing.contains(ATTRIBUTES) && git::output_in_hook(&search).await.is_ok();
+        Ok((!is_rewritten).then(|| Self { commit: commit.to_owned(), ids }))
     }
 
     /// Writes a tar of the commit without any of these folders.
@@ -50,13 +52,22 @@ impl LargeFolders {
 
     /// Streams a tar of the commit without the folders that have these ids. The stream fails if git does.
     pub(crate) fn stream_without(&self, ids: &[&str]) -> io::Result<impl Stream<Item = io::Result<Bytes>> + use<>> {
-        let mut command = self.archive(None, |id| ids.contains(&id));
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let tar = ReaderStream::with_capacity(child.stdout.take().expect("stdout is piped"), 256 << 10);
+        stream_output(self.archive(None, |id| ids.contains(&id)))
+    }
 
-        let end =
-            async { git::wait_for_output(child, "archive").await.map(|_| Bytes::new()).map_err(io::Error::other) };
-        Ok(tar.chain(futures_util::stream::once(end)))
+    /// Compares a folder with an earlier version of itself. Returns `None` if it has to be exported whole.
+    pub(crate) async fn changes_since(&self, earlier_id: &str) -> Option<FolderChanges> {
+        let (earlier_tree, context) = earlier_id.split_once('-')?;
+        let suffix = format!("-{context}");
+        let (name, tree) = self.ids.iter().find_map(|(name, id)| Some((name, id.strip_suffix(&suffix)?)))?;
+        FolderChanges::between(name, earlier_tree, tree).await
+    }
+
+    /// Streams a tar of these files, of which there must be at least one.
+    pub(crate) fn stream_files(&self, paths: &[String]) -> io::Result<impl Stream<Item = io::Result<Bytes>> + use<>> {
+        let mut command = self.archive(None, |_| false);
+        command.args(paths.iter().map(|path| format!(":(literal){path}")));
+        stream_output(command)
     }
 
     fn archive(&self, to: Option<&Path>, is_left_out: impl Fn(&str) -> bool) -> Command {
@@ -66,6 +77,14 @@ impl LargeFolders {
         command.args([&self.commit, "--"]).args(left_out.map(|(name, _)| format!(":(exclude,literal){name}")));
         command
     }
+}
+
+fn stream_output(mut archive: Command) -> io::Result<impl Stream<Item = io::Result<Bytes>>> {
+    let mut child = archive.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let tar = ReaderStream::with_capacity(child.stdout.take().expect("stdout is piped"), 256 << 10);
+
+    let end = async { git::wait_for_output(child, "archive").await.map(|_| Bytes::new()).map_err(io::Error::other) };
+    Ok(tar.chain(futures_util::stream::once(end)))
 }
 
 /// Reads the output of `git ls-tree -r -t --long -z`. Returns `None` for a commit that has to be exported whole.
@@ -91,8 +110,8 @@ fn ids_in(listing: &str) -> Option<BTreeMap<String, String>> {
     let attributes = objects.get(ATTRIBUTES).unwrap_or(&"");
     let mut ids = BTreeMap::new();
     for name in folder_bytes.into_keys().take(MAX_FOLDERS) {
-        let digest = Sha256::digest(format!("{} {attributes} {name}", objects.get(name)?));
-        ids.insert(name.to_owned(), hex::encode(digest));
+        let context = hex::encode(Sha256::digest(format!("{attributes} {name}")));
+        ids.insert(name.to_owned(), format!("{}-{context}", objects.get(name)?));
     }
 
     // git refuses to export nothing.

@@ -1,6 +1,7 @@
 //! First step of a push: receives commits and keeps the app's repository.
 
 pub(crate) mod export_commit;
+pub(crate) mod folder_changes;
 mod gate;
 pub(crate) mod http_backend;
 pub(crate) mod large_folders;

@@ -1,0 +1,71 @@
+//! Compares two versions of a large folder, so that a build that has the earlier one fetches only the difference.
+
+use std::collections::BTreeMap;
+
+use crate::git;
+use crate::git::large_folders::ATTRIBUTES;
+
+/// git compares each path that it exports with each file of the commit.
+const MAX_PATHS: usize = 1000;
+/// git's modes of a missing entry and of a directory.
+const ABSENT: &str = "000000";
+const TREE: &str = "040000";
+
+/// All paths begin with the folder's name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct FolderChanges {
+    /// All that was added, changed or deleted, each with whether the earlier version has it.
+    pub(crate) paths: BTreeMap<String, bool>,
+    /// The files and links that were added or changed.
+    pub(crate) new_files: Vec<String>,
+}
+
+impl FolderChanges {
+    /// Returns `None` if the folder has to be exported whole, for example because git no longer has the earlier tree.
+    pub(super) async fn between(name: &str, earlier_tree: &str, tree: &str) -> Option<Self> {
+        // It comes from the build job, and must not name a branch or an option.
+        if earlier_tree.len() != tree.len() || hex::decode(earlier_tree).is_err() {
+            return None;
+        }
+        let diff = git::output_in_hook(&["diff-tree", "-r", "-t", "-z", "--no-renames", earlier_tree, tree]).await;
+        Self::parse(name, &diff.ok()?)
+    }
+
+    fn parse(name: &str, diff: &str) -> Option<Self> {
+        let mut changes = Self::default();
+        let mut fields = diff.split_terminator('\0');
+        while let Some(modes) = fields.next() {
+            let [before, after, ..] = modes.strip_prefix(':')?.split(' ').collect::<Vec<_>>()[..] else { return None };
+            let path = format!("{name}/{}", fields.next()?);
+
+            // Attributes affect other files, and a name that was not UTF-8 could not be passed to git again.
+            if path.ends_with(ATTRIBUTES) || path.contains(char::REPLACEMENT_CHARACTER) {
+                return None;
+            }
+            if ![ABSENT, TREE].contains(&after) {
+                changes.new_files.push(path.clone());
+            }
+            // A file that becomes a directory is listed twice.
+            if (before, after) != (TREE, TREE) {
+                *changes.paths.entry(path).or_default() |= before != ABSENT;
+            }
+        }
+        (changes.paths.len() <= MAX_PATHS).then_some(changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_attributes_or_very_many_changes_have_the_folder_exported_whole() {
+        let added = |path: &str| format!(":000000 100644 00 b1 A\0{path}\0");
+        assert_eq!(FolderChanges::parse("films", &added("a b")).unwrap().new_files, ["films/a b"]);
+
+        let many: String = (0..=MAX_PATHS).map(|number| added(&number.to_string())).collect();
+        for diff in [added("old/.gitattributes"), added("caf\u{fffd}"), many] {
+            assert_eq!(FolderChanges::parse("films", &diff), None);
+        }
+    }
+}
