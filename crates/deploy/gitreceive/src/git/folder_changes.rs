@@ -58,6 +58,21 @@ impl FolderChanges {
 mod tests {
     use super::*;
 
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
+
+        #[test]
+        fn a_directory_of_any_name_may_become_a_file(name in "[a:ü*\t\n -]{1,12}") {
+            let diff = format!(":000000 100644 00 b1 A\0{name}\0:040000 000000 a1 00 D\0{name}\0");
+            let path = format!("films/{name}");
+            let expected = FolderChanges { paths: [(path.clone(), true)].into(), new_files: vec![path] };
+            assert_eq!(FolderChanges::parse("films", &diff), Some(expected));
+        }
+    }
+
     #[test]
     fn new_attributes_or_very_many_changes_have_the_folder_exported_whole() {
         let added = |path: &str| format!(":000000 100644 00 b1 A\0{path}\0");
