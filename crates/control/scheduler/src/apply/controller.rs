@@ -48,17 +48,15 @@ impl World {
     fn update_watched_services(&mut self, index: FormationIndex) {
         let desired = self.formations[index].types.iter().filter(|kind| kind.count > 0);
         let names: BTreeSet<Arc<str>> = desired.filter_map(|kind| kind.service.clone()).collect();
-        self.services.retain(|name, formations| {
-            if names.contains(name.as_str()) {
-                formations.insert(index);
-            } else {
-                formations.remove(&index);
-            }
+        let before = std::mem::replace(&mut self.formations[index].watched_services, names.clone());
+        for name in before.difference(&names) {
+            let Some(formations) = self.services.get_mut(&**name) else { continue };
+            formations.remove(&index);
             if formations.is_empty() {
+                self.services.remove(&**name);
                 self.routing.forget_service(name);
             }
-            !formations.is_empty()
-        });
+        }
         for name in names {
             self.services.entry(name.to_string()).or_default().insert(index);
         }

@@ -5,7 +5,7 @@ use flynn_types::id::JobUuid;
 use flynn_types::router::StreamEvent;
 
 use crate::time::Time;
-use crate::world::World;
+use crate::world::{Phase, World};
 
 impl World {
     pub(super) fn instance_up(&mut self, service: &str, instance: &str, job: JobUuid, now: Time) {
@@ -21,8 +21,11 @@ impl World {
 
     pub(super) fn router_snapshot(&mut self, router: &str, snapshot: &Snapshot, now: Time) {
         self.routing.routers.add_snapshot(router, snapshot);
-        for job in &snapshot.jobs {
-            self.routing_changed(*job, now);
+
+        // Only these jobs wait for a router to add them.
+        let starting = self.jobs.iter().filter(|(_, job)| matches!(job.phase, Phase::Starting { .. }));
+        for index in Vec::from_iter(starting.map(|(index, _)| index)) {
+            self.service_changed(index, now);
         }
     }
 

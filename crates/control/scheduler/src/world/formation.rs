@@ -1,6 +1,6 @@
 //! Formations: the desired jobs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use flynn_types::controller::{App, ExpandedFormation, ProcessType, Processes, Release, Tags, VolumeReq};
@@ -61,6 +61,8 @@ pub struct Formation {
     pub spec: Option<FormationSpec>,
     /// Ordered by name.
     pub(crate) types: Vec<TypeState>,
+    /// The services of its types that are scaled up.
+    pub(crate) watched_services: BTreeSet<Arc<str>>,
     /// When its last update arrived.
     pub(crate) last_seen: Time,
     pub(crate) fetch: Fetch,
@@ -179,6 +181,7 @@ impl Formation {
             key,
             spec: None,
             types: Vec::new(),
+            watched_services: BTreeSet::new(),
             last_seen: Time::default(),
             fetch: Fetch::No,
             deleted: false,

@@ -96,6 +96,15 @@ impl Routers {
     }
 
     fn set_route(&mut self, bit: usize, route: &str, service: &str) {
+        // Normally other routers have reported the same already.
+        if let Some(services) = self.routes.get_mut(route)
+            && services.len() == 1
+            && let Some(routers) = services.get_mut(service)
+        {
+            routers.insert(bit);
+            return;
+        }
+
         self.remove_route(bit, route);
         let routers = self.routes.entry(route.to_owned()).or_default().entry(service.to_owned()).or_default();
         if routers.is_empty() {
