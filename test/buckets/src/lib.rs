@@ -86,7 +86,8 @@ impl Bucket {
 
     /// How many objects it has.
     pub fn objects(&self) -> usize {
-        let list = self.curl(&[], "?list-type=2", "comp=list&");
+        // moto lists its objects without a lock, so it can fail while another request changes them.
+        let list = self.curl(&["--retry", "3"], "?list-type=2", "comp=list&");
         list.matches("<Key>").count() + list.matches("<Blob>").count()
     }
 
