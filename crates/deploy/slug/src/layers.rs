@@ -1,6 +1,5 @@
 //! Packs the app's directory into the slug's layers, usually one.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -64,16 +63,8 @@ pub(crate) fn pack(
     let mut layers = Vec::new();
     let mut reused = Vec::new();
     for name in &large {
-        let mut describe = || {
-            let contents = workspace.contents_of(app, name, |digest| find_folder(previous, digest).is_some());
-            contents.map_err(FileError::at("read", &app.join(name)))
-        };
-        if !previous.iter().any(|layer| layer.meta.contains_key(FOLDER)) {
-            layers.push(pack_folder(app, name, dirs.slug(layers.len()), time, describe)?);
-            continue;
-        }
-
-        let contents = describe()?;
+        let contents = workspace.contents_of(app, name, |digest| find_folder(previous, digest).is_some());
+        let contents = contents.map_err(FileError::at("read", &app.join(name)))?;
         if let Some(layer) = find_folder(previous, &contents.digest) {
             layers.push(layer);
             if contents.patch.is_empty() {
@@ -84,7 +75,12 @@ pub(crate) fn pack(
             }
             continue;
         }
-        layers.push(pack_folder(app, name, dirs.slug(layers.len()), time, || Ok(contents))?);
+        let file = dirs.slug(layers.len());
+        let mut squash = squash(&[&Path::new(app.file_name().unwrap_or_default()).join(name)], &file, time);
+        // Keep the parent directory in the paths, as tar does.
+        squash.current_dir(app.parent().unwrap_or(app)).arg("-no-strip");
+        run(squash)?;
+        layers.push(Layer::from_file(file, contents.digest, previous)?);
     }
     let file = dirs.slug(layers.len());
     let mut squash = squash(&[app, &etc], &file, time);
@@ -102,30 +98,6 @@ pub(crate) fn pack(
 
 fn find_folder(previous: &[ImageLayer], digest: &str) -> Option<Layer> {
     previous.iter().find(|layer| layer.meta.get(FOLDER).is_some_and(|own| own == digest)).cloned().map(Layer::Reused)
-}
-
-/// Packs a folder whole. `describe` may read all its files, so it runs while another core hashes the layer.
-fn pack_folder(
-    app: &Path,
-    name: &OsStr,
-    file: PathBuf,
-    time: u64,
-    describe: impl FnOnce() -> Result<Contents, FileError>,
-) -> Result<Layer, BuildError> {
-    let mut squash = squash(&[&Path::new(app.file_name().unwrap_or_default()).join(name)], &file, time);
-    // Keep the parent directory in the paths, as tar does.
-    squash.current_dir(app.parent().unwrap_or(app)).arg("-no-strip");
-    run(squash)?;
-
-    let (contents, id) = std::thread::scope(|scope| {
-        let hashing = scope.spawn(|| layer_id(&file));
-        (describe(), hashing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
-    Layer::new(file, id?, contents?.digest)
-}
-
-fn layer_id(file: &Path) -> Result<String, FileError> {
-    files::digest(file, &SHA512_256).map_err(FileError::at("read", file))
 }
 
 /// Returns the layer that turns a folder's earlier layer into its current files.
@@ -175,14 +147,10 @@ fn run(mut squash: Command) -> Result<(), BuildError> {
 impl Layer {
     /// Hashes a packed layer, which may turn out to equal a previous one.
     fn from_file(file: PathBuf, dir_digest: String, previous: &[ImageLayer]) -> Result<Self, BuildError> {
-        let id = layer_id(&file)?;
+        let id = files::digest(&file, &SHA512_256).map_err(FileError::at("read", &file))?;
         if let Some(layer) = previous.iter().find(|layer| layer.id == id) {
             return Ok(Self::Reused(layer.clone()));
         }
-        Self::new(file, id, dir_digest)
-    }
-
-    fn new(file: PathBuf, id: String, dir_digest: String) -> Result<Self, BuildError> {
         let length = std::fs::metadata(&file).map_err(FileError::at("inspect", &file))?.len();
         Ok(Self::New { id, params: NewLayer { length, folder: dir_digest }, file })
     }
