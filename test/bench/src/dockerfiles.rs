@@ -41,7 +41,7 @@ const CASES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cases");
 const IN_ROOT: &str = r#"root=$1 code=$2; shift 2
 mount --bind "$root" "$root"; mount --bind "$code" "$root/mnt"
 for dir in dev proc sys; do mount --rbind "/$dir" "$root/$dir"; done
-exec chroot "$root" env STORAGE_DRIVER=vfs SHOP_TOKEN=s3cret sh -ec "$@""#;
+exec chroot "$root" env SHOP_TOKEN=s3cret sh -ec "$@""#;
 /// With a layer for each step, as ours has. The default limits are higher than some machines allow.
 const BUILD: &str = "buildah build --isolation chroot --format docker --layers --tag built \
                      --ulimit nofile=1024:1024 --ulimit nproc=4096:4096 \
@@ -61,7 +61,7 @@ pub(crate) fn measure(table: &mut Table) -> anyhow::Result<()> {
         let seconds = app.run("git push flynn main").ok().and_then(|output| build_seconds(&output));
         let page = platform.get(&name, &file[file.rfind('/').unwrap_or(0)..])?.text();
         let ours = verdict(seconds.map(|seconds| (seconds, page)), expected);
-        let theirs = verdict(build_with_buildah(&buildah, &app.dir, file, "--no-cache")?, expected);
+        let theirs = verdict(build_with_buildah(&buildah, &app.dir, file, "vfs", "--no-cache")?, expected);
         if index > 0 {
             table.note(case, &ours, &format!("buildah {theirs}"));
         }
@@ -82,7 +82,8 @@ pub(crate) fn rebuild(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let [mut ours, mut theirs] = <[Series; 2]>::default();
     for round in 0..=rounds {
         let pushed = app.push(&round.to_string())?;
-        let (seconds, _) = build_with_buildah(&buildah, &app.dir, INDEX, "")?.context("buildah has failed")?;
+        let (seconds, _) =
+            build_with_buildah(&buildah, &app.dir, INDEX, "overlay", "")?.context("buildah has failed")?;
         // The first round fills the caches.
         if round > 0 {
             ours.push(pushed.build);
@@ -94,9 +95,20 @@ pub(crate) fn rebuild(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 }
 
 /// Returns the seconds of a successful build, and a file of its image.
-fn build_with_buildah(root: &Path, code: &Path, file: &str, options: &str) -> anyhow::Result<Option<(f64, String)>> {
+fn build_with_buildah(
+    root: &Path,
+    code: &Path,
+    file: &str,
+    driver: &str,
+    options: &str,
+) -> anyhow::Result<Option<(f64, String)>> {
     let run = |line: &str| {
-        Command::new("unshare").args(["--mount", "sh", "-ec", IN_ROOT, "sh"]).args([root, code]).arg(line).output()
+        Command::new("unshare")
+            .env("STORAGE_DRIVER", driver)
+            .args(["--mount", "sh", "-ec", IN_ROOT, "sh"])
+            .args([root, code])
+            .arg(line)
+            .output()
     };
     let started_at = Instant::now();
     let built = run(&format!("{BUILD} {options} /mnt"))?;
