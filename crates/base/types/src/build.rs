@@ -9,6 +9,8 @@
 //! | `GET /source` | 200, the work tree as an uncompressed tar |
 //! | `GET /folders` | 200, the names of the large folders at the top of the work tree, each with an id of its contents |
 //! | `GET /source?without=ID,ID` | 200, the work tree without these folders |
+//! | `GET /folders/ID/changes` | 200, the paths that differ from this earlier folder, each with whether it had them; or 404 |
+//! | `GET /folders/ID/files` | 200, a tar of the files among those paths |
 //! | `GET /cache` | 200, the cache that the app's last build uploaded; 404 without one |
 //! | `PUT /cache` | 200; the body replaces it |
 //! | `PUT /layer/ID`, a squashfs with this SHA-512/256; [`NewLayer`] as query | 200, [`ImageLayer`] |
