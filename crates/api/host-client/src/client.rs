@@ -14,6 +14,7 @@ use flynn_types::metrics::{SeriesQuery, SeriesSet};
 use flynn_types::router::StreamEvent;
 use futures_util::Stream;
 use http::{HeaderMap, HeaderValue, Method, header};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Timeout for stopping a job, replacing the daemon, and volume operations.
@@ -131,7 +132,15 @@ impl Client {
         &self,
         types: &str,
     ) -> Result<impl Stream<Item = Result<StreamEvent, ClientError>> + Send + Unpin + use<>, ClientError> {
-        self.http.events(&format!("/host/router/events?types={types}")).await
+        self.router_stream(&format!("types={types}")).await
+    }
+
+    /// Like [`Self::router_events`], with any query that the router accepts. The query determines the type of the items.
+    pub async fn router_stream<T: DeserializeOwned + Send + 'static>(
+        &self,
+        query: &str,
+    ) -> Result<impl Stream<Item = Result<T, ClientError>> + Send + Unpin + use<T>, ClientError> {
+        self.http.events(&format!("/host/router/events?{query}")).await
     }
 
     pub async fn stats(&self) -> Result<HostStats, ClientError> {

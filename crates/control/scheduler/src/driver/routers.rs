@@ -35,7 +35,7 @@ type Events = Pin<Box<dyn Stream<Item = Result<Item, ClientError>> + Send>>;
 
 /// The snapshot that some router has sent last. The digest is empty until then.
 #[derive(Clone, Default)]
-struct KnownSnapshot {
+struct CachedSnapshot {
     digest: String,
     snapshot: Arc<Snapshot>,
 }
@@ -45,7 +45,7 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
     let connector = Connector {
         discoverd: config.discoverd.clone(),
         key: config.host_auth_key.clone(),
-        known: watch::Sender::default(),
+        cache: watch::Sender::default(),
     };
     let inbox = inbox.clone();
     let mut watch = config.discoverd.watch(ROUTER_SERVICE);
@@ -58,8 +58,8 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
                 EventKind::Up | EventKind::Update if !followed.contains_key(&router.id) => {
                     let events = follow(inbox.clone(), connector.clone(), router.id.clone(), router.addr);
                     let delay = if followed.len() < EAGER_ROUTERS { Duration::ZERO } else { FIRST_SNAPSHOT_TIMEOUT };
-                    let turn = wait_for_snapshot(connector.known.subscribe(), delay);
-                    followed.insert(router.id, inbox.spawn_guarded(turn.then(|()| events)));
+                    let first_snapshot = wait_for_snapshot(connector.cache.subscribe(), delay);
+                    followed.insert(router.id, inbox.spawn_guarded(first_snapshot.then(|()| events)));
                 }
                 EventKind::Down => {
                     followed.remove(&router.id);
@@ -71,8 +71,8 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
     });
 }
 
-async fn wait_for_snapshot(mut known: watch::Receiver<KnownSnapshot>, limit: Duration) {
-    let arrival = known.wait_for(|known| !known.digest.is_empty());
+async fn wait_for_snapshot(mut cache: watch::Receiver<CachedSnapshot>, limit: Duration) {
+    let arrival = cache.wait_for(|cache| !cache.digest.is_empty());
     let _ = tokio::time::timeout(limit, arrival).await; // routers of earlier versions send none
 }
 
@@ -99,21 +99,21 @@ async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
 struct Connector {
     discoverd: Client,
     key: Option<Secret>,
-    known: watch::Sender<KnownSnapshot>,
+    cache: watch::Sender<CachedSnapshot>,
 }
 
 impl Connector {
     /// Opens a router's stream, and translates its items.
     async fn events(&self, id: &str, addr: &str) -> Result<impl Stream<Item = Event> + Unpin, ClientError> {
-        let offered = self.known.borrow().clone();
-        let items = self.open(addr, &format!("/events?types={EVENT_TYPES}&snapshot={}", offered.digest)).await?;
+        let offered = self.cache.borrow().clone();
+        let items = self.open(addr, &format!("types={EVENT_TYPES}&snapshot={}", offered.digest)).await?;
         Ok(items.filter_map(move |item| {
             let item = item.inspect_err(|err| debug!(router = id, %err, "cannot read the router's events"));
             std::future::ready(item.ok().map(|item| self.translate(id.to_owned(), item, &offered)))
         }))
     }
 
-    fn translate(&self, router: String, item: Item, offered: &KnownSnapshot) -> Event {
+    fn translate(&self, router: String, item: Item, offered: &CachedSnapshot) -> Event {
         match item {
             Item::Event(event) => Event::Router { router, event: *event },
             Item::Opening(Opening { snapshot: None, .. }) => {
@@ -121,7 +121,7 @@ impl Connector {
             }
             Item::Opening(Opening { snapshot: Some(snapshot), digest }) => {
                 let snapshot = Arc::new(snapshot);
-                self.known.send_replace(KnownSnapshot { digest, snapshot: Arc::clone(&snapshot) });
+                self.cache.send_replace(CachedSnapshot { digest, snapshot: Arc::clone(&snapshot) });
                 Event::RouterSnapshot { router, snapshot }
             }
         }
@@ -132,19 +132,16 @@ impl Connector {
     /// 1. The API of its host, whose port is open between hosts. Hosts of earlier versions do not relay events.
     /// 2. Its host's address in the overlay network, which tunnels through firewalls.
     /// 3. Its own port, which firewalls between hosts may block.
-    async fn open(&self, addr: &str, path: &str) -> Result<Events, ClientError> {
-        let url = |addr: &str| format!("http://{addr}{path}");
+    async fn open(&self, addr: &str, query: &str) -> Result<Events, ClientError> {
+        let url = |addr: &str| format!("http://{addr}/events?{query}");
         let client = flynn_http::Client::new("").with_timeout(OPEN_TIMEOUT);
         if let Some(host) = self.host_at(addr).await {
-            let relay = flynn_http::Client::new(&format!("http://{host}"));
-            let relay = self.key.as_ref().map_or(relay.clone(), |key| relay.with_basic_auth(key.expose()));
-            match tokio::time::timeout(OPEN_TIMEOUT, relay.events(&format!("/host/router{path}"))).await {
+            match tokio::time::timeout(OPEN_TIMEOUT, host.router_stream(query)).await {
                 Ok(Ok(events)) => return Ok(Box::pin(events)),
                 Ok(Err(err)) => debug!(addr, %err, "the router's host does not relay events"),
                 Err(_) => debug!(addr, "the router's host is unreachable"),
             }
-            if let Some(host) = host_client(&host, self.key.as_ref())
-                && let Some(overlay) = overlay_address(&host, addr).await
+            if let Some(overlay) = overlay_address(&host, addr).await
                 && let Ok(events) = client.events(&url(&overlay)).await
             {
                 return Ok(Box::pin(events));
@@ -153,12 +150,12 @@ impl Connector {
         Ok(Box::pin(client.events(&url(addr)).await?))
     }
 
-    /// Returns the API address of the host that has the router's IP address.
-    async fn host_at(&self, router: &str) -> Option<String> {
+    /// Returns a client of the host that has the router's IP address.
+    async fn host_at(&self, router: &str) -> Option<flynn_host_client::Client> {
         let ip = router.parse::<SocketAddr>().ok()?.ip();
         let hosts = self.discoverd.instances(HOST_SERVICE).await.ok()?;
         let host = hosts.iter().find(|host| host.addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip() == ip))?;
-        Some(host.addr.clone())
+        host_client(&host.addr, self.key.as_ref())
     }
 }
 

@@ -84,7 +84,7 @@ impl Routers {
         self.backends.remove(&job);
     }
 
-    /// Gives a new router the lowest free bit.
+    /// Returns the router's bit. A new router is assigned the lowest free one.
     fn bit_of(&mut self, router: &str) -> usize {
         if let Some(bit) = self.bits.get(router) {
             return *bit;
