@@ -11,9 +11,9 @@ use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::Platform;
-use crate::load::StopOnDrop;
+use crate::load::{StopOnDrop, rest_after};
 
-/// The pause after each write.
+/// The shortest pause after a write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// A shorter time between two writes is no pause, but the work of a busy machine.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(250);
@@ -71,6 +71,7 @@ impl ApiWriter<'_> {
         let mut last = Instant::now();
         let mut router_host = *router_hosts.next().expect("there is a host");
         while !self.stop.load(Ordering::Relaxed) {
+            let sent_at = Instant::now();
             number += 1;
             let body = json!({"app_id": self.app.id, "env": {NUMBER: number.to_string()}});
             match self.platform.api_via(router_host, Method::POST, "/releases", Some(&body)) {
@@ -87,7 +88,7 @@ impl ApiWriter<'_> {
                     router_host = *router_hosts.next().expect("there is a host");
                 }
             }
-            std::thread::sleep(WRITE_INTERVAL + self.platform.client_delay);
+            std::thread::sleep(rest_after(sent_at.elapsed(), WRITE_INTERVAL) + self.platform.client_delay);
         }
     }
 

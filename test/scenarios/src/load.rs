@@ -63,7 +63,7 @@ pub fn under_load_via<T: Send>(
                 Err(err) => load.failed.push(Failure { at, error: format!("{err:#}") }),
             }
             drop(load);
-            std::thread::sleep(rest_after(at - sent_at) + platform.client_delay);
+            std::thread::sleep(rest_after(at - sent_at, REQUEST_INTERVAL) + platform.client_delay);
         }
     };
     let result = std::thread::scope(|scope| {
@@ -79,12 +79,8 @@ pub fn under_load_via<T: Send>(
 
 /// The clients of a test keep about one request in flight between them. More would only take the processor from the
 /// unoptimised cluster that they observe. The clients of a benchmark do not slow down.
-fn rest_after(request_time: Duration) -> Duration {
-    if cfg!(debug_assertions) {
-        (request_time * 3).clamp(REQUEST_INTERVAL, MAX_REST_INTERVAL)
-    } else {
-        REQUEST_INTERVAL
-    }
+pub(crate) fn rest_after(request_time: Duration, at_least: Duration) -> Duration {
+    if cfg!(debug_assertions) { (request_time * 3).clamp(at_least, MAX_REST_INTERVAL) } else { at_least }
 }
 
 /// Sets a stop flag when dropped.

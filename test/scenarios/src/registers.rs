@@ -86,12 +86,13 @@ impl History {
                     let _ = client.add_service(register, &ServiceConfig::default()).await;
                 }
                 for register in registers.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+                    let started_at = Instant::now();
                     let document = client.document(register);
                     if let Ok(before) = document.read().await {
                         let expected = before.map_or(0, |revision: Revision<u64>| revision.index);
                         self.write(&id, register, &document, expected).await;
                     }
-                    tokio::time::sleep(WRITE_INTERVAL).await;
+                    tokio::time::sleep(crate::load::rest_after(started_at.elapsed(), WRITE_INTERVAL)).await;
                 }
             });
             Ok(())
