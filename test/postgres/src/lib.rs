@@ -19,6 +19,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock};
 
+use flynn_test_support::install::ensure_installed;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
 use tokio::sync::OnceCell;
@@ -113,13 +114,9 @@ impl Server {
     fn start() -> Self {
         let programs = programs();
         let dir = create_server_dir();
-        let root = nix::unistd::Uid::effective().is_root();
         let mut supervisor = Command::new("setsid");
-        if root {
-            let id = |what: &str| format!("--{what}={ACCOUNT}");
-            supervisor.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
-        }
-        supervisor.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&dir).arg(USER);
+        supervisor.args(change_to_account());
+        supervisor.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&dir);
         supervisor.current_dir(&dir).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let stdin = supervisor.spawn().expect("start setsid").stdin.take().expect("it was asked for");
         let server = Self { dir, _stdin: stdin };
@@ -150,7 +147,30 @@ impl Server {
     }
 }
 
-/// Creates a directory that only the server's account can access.
+/// Returns the words before a command that runs as the server's account. Other users than root run the server themselves.
+fn change_to_account() -> Vec<String> {
+    if !nix::unistd::Uid::effective().is_root() {
+        return Vec::new();
+    }
+    vec!["setpriv".to_owned(), format!("--reuid={ACCOUNT}"), format!("--regid={ACCOUNT}"), "--init-groups".to_owned()]
+}
+
+/// Returns the archive of a new data directory. Hundreds of tests start a server, and `initdb` takes ten times as long as
+/// unpacking its result.
+fn data_archive() -> PathBuf {
+    let programs = programs();
+    let version = programs.parent().and_then(Path::file_name).expect("the programs are in VERSION/bin");
+
+    let dir = ensure_installed(&format!("postgres-{}-data", version.display()), |dir| {
+        let mut initdb = Command::new("sh");
+        initdb.args(["-ec", include_str!("initdb.sh"), "initdb"]).arg(&programs).arg(dir).arg(USER);
+        initdb.args(change_to_account());
+        initdb
+    });
+    dir.join("data.tar")
+}
+
+/// Creates a directory that only the server's account can access, with the archive of its data.
 fn create_server_dir() -> PathBuf {
     let dir = tempfile::Builder::new().prefix("flynn-pg-").tempdir().expect("make a folder").keep();
     if nix::unistd::Uid::effective().is_root() {
@@ -159,6 +179,11 @@ fn create_server_dir() -> PathBuf {
         nix::unistd::chown(&dir, Some(account.uid), Some(account.gid)).expect("give the folder away");
     }
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700)).expect("close the folder");
+
+    // A link fails if the cache is on another file system.
+    let archive = data_archive();
+    let copy = dir.join("data.tar");
+    std::fs::hard_link(&archive, &copy).or_else(|_| std::fs::copy(&archive, &copy).map(drop)).expect("copy the data");
     dir
 }
 

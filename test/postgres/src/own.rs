@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 
-use super::{ACCOUNT, USER, create_server_dir, programs};
+use super::{ACCOUNT, USER, change_to_account, create_server_dir, programs};
 
 /// A server's resource limits.
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +47,8 @@ impl DedicatedServer {
             if root {
                 let account = nix::unistd::User::from_name(ACCOUNT).ok().flatten().expect("the account exists");
                 nix::unistd::chown(&data, Some(account.uid), Some(account.gid)).expect("give the folder away");
-                let id = |what: &str| format!("--{what}={ACCOUNT}");
-                supervisor.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
             }
+            supervisor.args(change_to_account());
         };
         let mut supervisor = Command::new("setsid");
         if let Some(size) = limits.disk_mb {
@@ -63,7 +62,7 @@ impl DedicatedServer {
             supervisor.args(["unshare", "--mount", "sh", "-c", &mount]).arg(&data);
         }
         as_account(&mut supervisor);
-        supervisor.args(["sh", "-c", include_str!("own.sh"), "own"]).arg(&programs).arg(&dir).arg(USER);
+        supervisor.args(["sh", "-c", include_str!("own.sh"), "own"]).arg(&programs).arg(&dir);
         supervisor.arg(limits.connections.to_string()).current_dir(&dir);
         supervisor.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let commands = supervisor.spawn().expect("start setsid").stdin.take().expect("it was asked for");

@@ -1,16 +1,15 @@
 # Supervises a server: runs one command per line of stdin, and removes everything when stdin closes.
-# Arguments: directory of the programs, directory for data, socket and log, user, maximum number of connections.
+# Arguments: directory of the programs, directory for data, socket and log with the archive of the data, maximum number of connections.
 trap '' HUP INT TERM
 exec >>"$2/log" 2>&1
 export LC_ALL=C.UTF-8
 begin() {
   "$1/postgres" -D "$2/data/db" -k "$2" -c listen_addresses= -c fsync=off -c full_page_writes=off \
-    -c max_connections="$4" -c superuser_reserved_connections=0 -c max_wal_senders=0 -c shared_buffers=16MB \
+    -c max_connections="$3" -c superuser_reserved_connections=0 -c max_wal_senders=0 -c shared_buffers=16MB \
     -c min_wal_size=2MB -c max_wal_size=8MB &
   server=$!
 }
-"$1/initdb" --pgdata="$2/data/db" --username="$3" --auth=trust --encoding=UTF8 --wal-segsize=1 --no-sync \
-  --no-instructions || touch "$2/failed"
+mkdir -m 700 "$2/data/db" && tar --extract --file="$2/data.tar" --directory="$2/data/db" || touch "$2/failed"
 begin "$@"
 orders=0
 while read -r order; do

@@ -1,4 +1,4 @@
-//! Installs pinned Python and npm packages into the user's cache.
+//! Installs pinned Python and npm packages, and other files that tests share, into the user's cache.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ pub fn azurite() -> PathBuf {
 }
 
 /// Returns a directory in the cache, running `install` if it is missing. Other processes wait for the installation.
-fn ensure_installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathBuf {
+pub fn ensure_installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathBuf {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set").join("flynn");
     let dir = cache.join(name);
@@ -54,7 +54,7 @@ fn ensure_installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathB
         let unfinished = tempfile::Builder::new().prefix("unfinished-").tempdir_in(&cache).expect("the cache is ours");
         let into = unfinished.path().join("packages");
         fs::create_dir(&into).expect("the cache is ours");
-        let output = install(&into).output().expect("pip and npm start: script/setup installs them");
+        let output = install(&into).output().expect("script/setup installs the program");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name} cannot be installed:\n{stderr}");
         fs::rename(&into, &dir).expect("the cache is ours");
