@@ -93,11 +93,16 @@ impl<'a> DatabaseApp<'a> {
         self.platform.wait_until_converged(RECOVERY_TIMEOUT)
     }
 
+    /// Returns the index of the host that has this provider's primary.
+    pub fn host_of_primary(&self, provider: &str) -> anyhow::Result<usize> {
+        let state = self.platform.instance(&self.instances[provider]).map_err(anyhow::Error::msg)?;
+        Ok(self.platform.host_of(&state.primary.context("there is no primary")?))
+    }
+
     /// Strikes the host of this provider's primary, checks the writes to all engines, and brings the host back.
     pub fn strike(&self, fault: Fault, provider: &str) -> anyhow::Result<Pauses> {
         self.wait_until_whole()?;
-        let state = self.platform.instance(&self.instances[provider]).map_err(anyhow::Error::msg)?;
-        let index = self.platform.host_of(&state.primary.context("there is no primary")?);
+        let index = self.host_of_primary(provider)?;
         let host = self.platform.cluster.host(index);
         self.platform.use_router_of((index + 1) % self.platform.cluster.len());
 

@@ -182,6 +182,14 @@ impl Operator<'_> {
         self.host(lost).launch_daemon().unwrap();
         wait_until_retired(self.host(lost));
 
+        let host = self.a_host_is_drained_and_removed();
+        host.output(["flynn-host", "init"]).unwrap();
+        host.restart_daemon().unwrap();
+        self.wait_for_state(self.index_of(&host.id()), "active");
+    }
+
+    /// Removes a host with a database peer from a cluster of four, and returns it.
+    fn a_host_is_drained_and_removed(&self) -> Host<'_> {
         let host = self.host(*self.peers().iter().find(|host| **host != 0).unwrap());
         self.run(&format!("flynn-host drain {}", host.id()));
         self.run(&format!("flynn-host remove {}", host.id()));
@@ -192,10 +200,7 @@ impl Operator<'_> {
             if counts == (3, 3) { Ok(()) } else { Err(counts) }
         });
         counts.unwrap();
-
-        host.output(["flynn-host", "init"]).unwrap();
-        host.restart_daemon().unwrap();
-        self.wait_for_state(self.index_of(&host.id()), "active");
+        host
     }
 }
 
@@ -227,25 +232,55 @@ fn first_of_five_hosts() -> Platform {
     platform
 }
 
+fn start_app(platform: &Platform, name: &str, script: &str, volumes: Value, jobs: usize) -> App {
+    let app = platform.create_app(name).unwrap();
+    let mut web = Platform::web(&app, script);
+    web["volumes"] = volumes;
+    let release = platform.release_of(&app, busybox(), web).unwrap();
+    platform.set_release(&app, &release).unwrap();
+    platform.scale(&app, &release, "web", jobs).unwrap();
+    app
+}
+
+/// Starts the pushed app `site`, the app `diary` with a volume, and `shop`, which is returned.
+fn start_apps<'a>(platform: &'a Platform, user: &'a User<'a>) -> (Operator<'a>, App) {
+    let repository = Repository::new(platform, user, "site");
+    repository.commit("index.html", "pushed");
+    repository.run("flynn create site; git push flynn main");
+
+    let shop = start_app(platform, "shop", &server("shop"), json!([]), 2);
+    let diary = start_app(platform, "diary", DIARY, json!([{"path": "/data"}]), 1);
+    (Operator { platform, repository, diary, typed: Mutex::default() }, shop)
+}
+
+#[test]
+fn a_single_host_grows_to_four_and_one_is_drained_and_removed_without_a_failed_request() {
+    let platform = first_of_five_hosts();
+    let user = User::at(&platform).unwrap();
+    let (operator, shop) = start_apps(&platform, &user);
+
+    let (((), load), writes) = while_writing(&platform, &shop, &[0], |writer| {
+        under_load(&platform, "shop", || {
+            operator.one_host_becomes_three();
+            operator.join(3);
+            operator.a_host_is_drained_and_removed();
+            writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
+        })
+    });
+
+    assert_eq!(writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
+    assert!(load.failed.is_empty(), "{:?}", load.failed);
+    assert!(operator.peers().contains(&3));
+    assert_eq!(operator.diary(), (0, 1));
+    platform.wait_for_response("site", "pushed", CHANGE_TIMEOUT).unwrap();
+    platform.cluster.down().unwrap();
+}
+
 #[test]
 fn a_cluster_grows_is_patched_loses_a_host_and_shrinks_without_losing_a_write() {
     let platform = first_of_five_hosts();
     let user = User::at(&platform).unwrap();
-    let files = Repository::new(&platform, &user, "site");
-    files.commit("index.html", "pushed");
-    files.run("flynn create site; git push flynn main");
-    let start = |name: &str, script: &str, volumes: Value, count| {
-        let app = platform.create_app(name).unwrap();
-        let mut web = Platform::web(&app, script);
-        web["volumes"] = volumes;
-        let release = platform.release_of(&app, busybox(), web).unwrap();
-        platform.set_release(&app, &release).unwrap();
-        platform.scale(&app, &release, "web", count).unwrap();
-        app
-    };
-    let shop = start("shop", &server("shop"), json!([]), 2);
-    let diary = start("diary", DIARY, json!([{"path": "/data"}]), 1);
-    let operator = Operator { platform: &platform, repository: files, diary, typed: Mutex::default() };
+    let (operator, shop) = start_apps(&platform, &user);
 
     let ((loss, load), writes) = while_writing(&platform, &shop, &[0], |writer| {
         under_load(&platform, "shop", || {

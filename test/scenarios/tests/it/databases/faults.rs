@@ -8,6 +8,27 @@ use super::{IMAGES, cluster};
 const FAULTS: [Fault; 3] = [Fault::PowerCut, Fault::Partition, Fault::Drain];
 
 #[test]
+fn an_app_keeps_its_writes_when_the_primary_of_each_engine_loses_its_host() {
+    let options = ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() };
+    let platform = cluster(options, IMAGES, None);
+    let user = User::at(&platform).unwrap();
+    let app = DatabaseApp::start(&platform, &user).unwrap();
+
+    // Primaries that share a host are struck by the same power cut.
+    let mut remaining: Vec<_> = app.instances.keys().copied().collect();
+    assert_eq!(remaining.len(), IMAGES.len());
+    while let Some(provider) = remaining.pop() {
+        app.wait_until_whole().unwrap();
+        let host = app.host_of_primary(provider).unwrap();
+        remaining.retain(|other| app.host_of_primary(other).unwrap() != host);
+        app.strike(Fault::PowerCut, provider).unwrap();
+    }
+
+    app.wait_until_whole().unwrap();
+    platform.cluster.down().unwrap();
+}
+
+#[test]
 #[expect(clippy::print_stderr, reason = "the pauses are a result")]
 fn an_app_keeps_working_through_new_releases_drains_and_lost_hosts() {
     let platform = cluster(
