@@ -89,6 +89,7 @@ fn address<E: Engine>(last: u8) -> IpAddr {
 impl<E: Engine> Cluster<E> {
     async fn empty() -> Self {
         let root = container::unpack(E::IMAGE, E::HAS_NETWORK.then_some(network::BRIDGE));
+        flynn_test_support::syncs::skip().expect("these tests run as root");
         let mut network = E::HAS_NETWORK.then(Network::enter);
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("hosts"), "").unwrap();

@@ -145,6 +145,8 @@ impl Host<'_> {
             hostname: own.id.clone(),
             owned: !record.detached,
             disk,
+            // Clusters by hand keep their data, and benchmarks, which are optimised, measure the disk too.
+            is_durable: record.detached || !cfg!(debug_assertions),
             root_image: record.root_image.clone(),
         };
         std::fs::write(dir.join("init.json"), serde_json::to_vec_pretty(&config)?)?;

@@ -28,6 +28,8 @@ pub(crate) struct InitConfig {
     pub(crate) owned: bool,
     /// An ext4 file system to mount on `state`.
     pub(crate) disk: Option<PathBuf>,
+    /// Whether syncs reach the machine's disk. Only a test does without.
+    pub(crate) is_durable: bool,
     /// A squashfs whose files become the host's root.
     pub(crate) root_image: Option<PathBuf>,
 }
@@ -56,6 +58,11 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
     if let Some(image) = &config.root_image {
         enter_own_root(dir, image)?;
     }
+    // A disk of its own can lose its unsynced writes, so there the syncs must happen.
+    if !config.is_durable && config.disk.is_none() {
+        flynn_test_support::syncs::skip().context("skip syncs")?;
+    }
+
     let daemon = Arc::new(Mutex::new(DaemonState::default()));
     let listener = UnixListener::bind(SOCKET).with_context(|| format!("listen on {SOCKET}"))?;
     let served = Arc::clone(&daemon);
@@ -125,7 +132,10 @@ fn mount_system_dirs(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
     if let Some(disk) = &config.disk {
         // mount(8) finds a free loop device, which is released on unmount.
         let target = dir.join("state");
-        let status = Command::new("mount").args(["-o", "loop"]).arg(disk).arg(&target).status().context("run mount")?;
+        // A sync still writes to the image, which is all that a simulated power cut needs. A barrier would also sync the image.
+        let options = if config.is_durable { "loop" } else { "loop,nobarrier" };
+        let status =
+            Command::new("mount").args(["-o", options]).arg(disk).arg(&target).status().context("run mount")?;
         anyhow::ensure!(status.success(), "mount {} on {}: {status}", disk.display(), target.display());
     }
     Ok(())

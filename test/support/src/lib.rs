@@ -1,9 +1,9 @@
-//! Helpers for tests of every layer: reserved ports, timeouts that grow on slow machines, signed access tokens, and
-//! packages of PyPI and npm.
-
-#![forbid(unsafe_code)]
+//! Helpers for tests of every layer: reserved ports, timeouts that grow on slow machines, signed access tokens,
+//! packages of PyPI and npm, and servers that do not wait for the disk.
 
 pub mod install;
 pub mod port;
+pub mod syncs;
+mod sys;
 pub mod timeout;
 pub mod tokens;

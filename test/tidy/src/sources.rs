@@ -5,8 +5,14 @@ use crate::repository::{files, report, text, texts};
 const LONGEST_FILE: usize = 700;
 
 /// Crates that talk to the kernel, each with its `unsafe` in one `sys.rs`.
-const UNSAFE_CRATES: [&str; 5] =
-    ["crates/base/tcp/", "crates/node/container/", "crates/node/network/", "crates/node/volume/", "bin/flynn-init/"];
+const UNSAFE_CRATES: [&str; 6] = [
+    "crates/base/tcp/",
+    "crates/node/container/",
+    "crates/node/network/",
+    "crates/node/volume/",
+    "bin/flynn-init/",
+    "test/support/",
+];
 
 fn is_crate_root(file: &str) -> bool {
     file.ends_with("src/lib.rs") || file.ends_with("src/main.rs")

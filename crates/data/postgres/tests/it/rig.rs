@@ -71,6 +71,7 @@ pub(crate) fn address(last: u8) -> Ipv4Addr {
 
 impl Cluster {
     pub(crate) async fn new() -> Self {
+        let _ = flynn_test_support::syncs::skip(); // without root, the tests only take longer
         let store = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind((address(250), 0)).await.unwrap();
         let addr = listener.local_addr().unwrap();
