@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use flynn_types::backup::DumpHeader;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 
+use crate::catalog;
+
 /// Returns the header, without counts, of the role `$1` and the database `$2`.
 pub(crate) const SETTINGS: &str = include_str!("dump_header/settings.sql");
 
@@ -39,7 +41,7 @@ pub async fn apply(sql: &mut PgConnection, user: &str, database: &str, header: &
             (true, false) => format!(r#"ROLE "{user}""#),
             (false, _) => format!(r#"DATABASE "{database}""#),
         };
-        sql.execute(AssertSqlSafe(format!("ALTER {object} {clause}"))).await?;
+        catalog::change(sql, &format!("ALTER {object} {clause}")).await?;
     }
     Ok(())
 }

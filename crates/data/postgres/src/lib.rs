@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod account;
+pub mod catalog;
 mod configuration;
 mod database;
 mod divergence;

@@ -114,6 +114,11 @@ impl Sql {
         Ok(())
     }
 
+    /// Changes a role or a database, also while another session does.
+    pub(crate) async fn change_catalog(&mut self, statement: &str) -> Result<(), SqlError> {
+        Ok(crate::catalog::change(&mut self.connection, statement).await?)
+    }
+
     /// Returns one value, or `None` for no row or NULL.
     pub(crate) async fn query_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         let row: Option<Option<String>> =

@@ -64,7 +64,7 @@ impl PostgresTenants {
 
 async fn execute_all(mut sql: Sql, steps: impl IntoIterator<Item = String>) -> Result<(), ApiError> {
     for step in steps {
-        sql.execute(step).await.map_err(unavailable)?;
+        sql.change_catalog(&step).await.map_err(unavailable)?;
     }
     sql.close().await;
     Ok(())

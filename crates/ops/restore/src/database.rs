@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use flynn_backup::postgres::{RESTORE, environment};
-use flynn_postgres::dump_header;
+use flynn_postgres::{catalog, dump_header};
 use flynn_types::controller::Resource;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
@@ -107,7 +107,7 @@ impl<'a> Databases<'a> {
             format!("CREATE DATABASE \"{new}\" OWNER \"{user}\""),
             format!("REVOKE CONNECT ON DATABASE \"{new}\" FROM PUBLIC"),
         ] {
-            sql.execute(AssertSqlSafe(statement)).await.with_context(creating)?;
+            catalog::change(&mut sql, &statement).await.with_context(creating)?;
         }
         let _ = sql.close().await; // only a courtesy; loading may take long
         let dir = self.saved.dir().join("load");

@@ -81,7 +81,7 @@ pub(super) async fn create(sql: &mut Sql, credentials: &Credentials) -> Result<(
 pub(super) async fn remove(sql: &mut Sql, id: &ResourceId) -> Result<(), SqlError> {
     let ResourceId { user, database } = id;
     sql.execute(format!("DROP DATABASE IF EXISTS \"{database}\" WITH (FORCE)")).await?;
-    sql.execute(format!("DROP ROLE IF EXISTS \"{user}\"")).await
+    sql.change_catalog(&format!("DROP ROLE IF EXISTS \"{user}\"")).await
 }
 
 #[cfg(test)]

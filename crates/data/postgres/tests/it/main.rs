@@ -1,5 +1,6 @@
 //! Peers with real servers over a real discoverd, on loopback addresses of their own.
 
+mod catalog;
 mod cluster;
 mod failover;
 mod fence;
