@@ -90,10 +90,10 @@ impl Lifecycle {
             report.add_peers(database);
         }
 
-        // No other advice can be followed without a majority.
+        // No other advice can be followed without a majority. The controller may still answer, from a primary on this host.
+        // The retries outlast an election.
         let discoverd = self.cluster.discoverd.clone().with_retry_timeout(QUERY_TIMEOUT);
         if report.absent_hosts().next().is_some()
-            && records.is_none()
             && !discoverd.raft_leader().await.is_ok_and(|leader| !leader.is_empty())
         {
             report.healthy = false;
