@@ -128,6 +128,13 @@ impl Lifecycle {
         Ok(servers)
     }
 
+    /// Whether clients find the primary of a database server, and it takes their writes.
+    pub async fn takes_writes(&self, service: &str, kind: &str) -> Result<bool, LifecycleError> {
+        let discoverd = &self.cluster.discoverd;
+        let has_leader = discoverd.leader(service).await?.is_some();
+        Ok(has_leader && Database::observe(discoverd, service, kind).await?.is_writable())
+    }
+
     /// Lets other peers take over wherever the host has the primary or the sync of a database server.
     pub async fn hand_over_database(&self, host: &str) -> Result<(), LifecycleError> {
         let handovers =

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use axum::http::Method;
 use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{JobState, Release};
+use flynn_types::discoverd::ServiceMeta;
 use flynn_types::roster::Absence;
 use flynn_types::sirenia::ClusterState;
 use serde_json::json;
@@ -16,6 +17,8 @@ use crate::survivor::POSTGRES;
 use crate::{Losses, Survivor};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+/// A promotion takes seconds. One broken instance must not keep the recovery from ending.
+const INSTANCES_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Survivor {
@@ -48,8 +51,30 @@ impl Survivor {
 
         report("waiting until the cluster is healthy");
         retry(async || cluster.check_health().await.map_err(anyhow::Error::msg)).await?;
+        for service in self.wait_for_instances(&instances).await {
+            report(&format!("{service} takes no writes yet; flynn-host status shows the reason"));
+        }
+
         self.api.send(Method::DELETE, PATH).await?;
         Ok(losses)
+    }
+
+    /// Waits until apps can use their databases, and returns the instances for which that takes too long.
+    async fn wait_for_instances<'a>(&self, instances: &'a [(String, &'static str)]) -> Vec<&'a str> {
+        let lifecycle = flynn_lifecycle::Lifecycle::new(self.cluster.clone());
+        let deadline = Instant::now() + INSTANCES_TIMEOUT;
+
+        let mut late = Vec::new();
+        for (service, kind) in instances {
+            while !lifecycle.takes_writes(service, kind).await.unwrap_or(false) {
+                if Instant::now() >= deadline {
+                    late.push(service.as_str());
+                    break;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+        late
     }
 
     async fn remove_lost_hosts(&self) -> anyhow::Result<()> {
@@ -97,7 +122,11 @@ impl Survivor {
         if !state.value.singleton {
             let (_, peer) = self.own_peer(&state.value).context("the database's state has no peer on this host")?;
             let alone = flynn_sirenia::continue_alone(&state.value, peer.clone(), chrono::Utc::now().into());
-            document.compare_and_set(state.index, alone).await?;
+
+            // Clients find the primary as the service's leader. A peer appoints itself only when it changes the state.
+            let data = Some(serde_json::value::to_raw_value(&alone)?);
+            let meta = ServiceMeta { data, index: state.index, leader_id: peer.id.clone() };
+            self.cluster.discoverd.set_meta(service, &meta).await?;
         }
         Ok(())
     }

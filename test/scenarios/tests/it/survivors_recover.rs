@@ -8,9 +8,12 @@ use crate::hosts_come_and_go::wait_until_retired;
 use crate::users_push_code::{Repository, assert_contains};
 
 const COUNT_ORDERS: &str = "flynn pg psql -- -Atc 'SELECT count(*) FROM orders'";
+const LIST_INSTANCES: &str = "for engine in POSTGRES MYSQL REDIS; do flynn env get FLYNN_$engine; done";
+/// Two are enough, unless a primary that restarts quickly keeps its role.
+const MAX_FAILOVERS: usize = 10;
 
-/// In the order of replication.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The survivor's role in the platform's database and in those of every engine. In the order of replication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Primary,
     Sync,
@@ -54,9 +57,23 @@ fn start_diary(platform: &Platform) {
 }
 
 fn wait_until_instances_are_replicated(platform: &Platform, shop: &Repository<'_>) {
-    for name in shop.run("for engine in POSTGRES MYSQL REDIS; do flynn env get FLYNN_$engine; done").lines() {
+    for name in shop.run(LIST_INSTANCES).lines() {
         wait_until(CHANGE_TIMEOUT, name, || platform.check_instance(name)).unwrap();
     }
+}
+
+/// Stops the primary of an instance until the survivor's peer has this role. Each failover moves the other peers up by one.
+fn give_role(platform: &Platform, shop: &Repository<'_>, instance: &str, survivor: Host<'_>, role: Role) {
+    for _ in 0..MAX_FAILOVERS {
+        wait_until(CHANGE_TIMEOUT, instance, || platform.check_instance(instance)).unwrap();
+        let state = platform.instance(instance).unwrap();
+        let peers: Vec<_> = state.primary.iter().chain(&state.sync).chain(&state.asyncs).collect();
+        if platform.cluster.host(platform.host_of(peers[role as usize])).id() == survivor.id() {
+            return;
+        }
+        shop.run(&format!("flynn-host stop {}", peers[0].meta["FLYNN_JOB_ID"]));
+    }
+    panic!("the peer of {instance} on {} does not become the {role:?}", survivor.id());
 }
 
 fn lose_all_but(role: Role) {
@@ -76,7 +93,9 @@ fn lose_all_but(role: Role) {
         "flynn resource add redis; flynn redis redis-cli SET n 7
         flynn resource add mysql; flynn mysql console -- -e 'CREATE TABLE t AS SELECT 8 n'",
     );
-    wait_until_instances_are_replicated(&platform, &shop);
+    for instance in shop.run(LIST_INSTANCES).lines() {
+        give_role(&platform, &shop, instance, survivor, role);
+    }
     start_diary(&platform);
     leave_the_code_to_the_other_hosts(&shop, survivor);
     assert_contains(&shop.refused("flynn-host recover --yes"), &["nothing was changed", "still has a majority"]);
@@ -85,6 +104,7 @@ fn lose_all_but(role: Role) {
     recover(&shop, survivor, role);
 
     assert_eq!(shop.run(COUNT_ORDERS).trim(), "1000");
+    shop.run("flynn redis redis-cli INCR n; flynn mysql console -- -e 'UPDATE t SET n = n + 1'");
     shop.run("flynn pg psql -- -c 'INSERT INTO orders VALUES (1001)'; flynn cluster backup --file ../backup.tar");
     shop.commit("index.html", "after");
     shop.run("git push flynn main");
@@ -95,7 +115,7 @@ fn lose_all_but(role: Role) {
     Report::wait_until_replicated(survivor).unwrap();
     Report::wait_until_warning_is_gone(survivor, "has a single peer").unwrap();
     wait_until_instances_are_replicated(&platform, &shop);
-    assert_eq!(shop.run("flynn redis redis-cli GET n; flynn mysql console -- -Ne 'SELECT n FROM t'"), "7\n8\n");
+    assert_eq!(shop.run("flynn redis redis-cli GET n; flynn mysql console -- -Ne 'SELECT n FROM t'"), "8\n9\n");
 
     // Together, the two would be a majority of the old cluster.
     for host in &lost {
@@ -141,12 +161,13 @@ fn recover(shop: &Repository<'_>, survivor: Host<'_>, role: Role) {
             let interrupted = "flynn-host recover --yes >../steps & until grep -q 'the only one' ../steps; do kill -0 $!; sleep 0.1; done; kill $!";
             shop.run(interrupted);
         }
+        // A restart would make the peers declare themselves, and hide whether the recovery names them as the leaders.
+        Role::Sync => {}
         // A disaster may well take the survivor's power too.
-        Role::Sync => {
+        Role::Async => {
             survivor.kill().unwrap();
             survivor.start().unwrap();
         }
-        Role::Async => {}
     }
 
     let output = shop.run(&format!("echo yes | {}", advice.command()));
