@@ -1,4 +1,4 @@
-//! Builds the Dockerfiles of `test/cases` with our builder and with buildah, for the table in `docs/internals/decisions.md`.
+//! Builds the Dockerfiles of `test/cases` with our builder and with buildah, and compares the results.
 
 use std::path::Path;
 use std::process::Command;

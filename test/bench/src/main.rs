@@ -52,7 +52,7 @@ struct Cli {
     /// Rounds of each comparison
     #[arg(long, default_value_t = 15)]
     rounds: usize,
-    /// Writes the figures to docs/performance.md, and draws its chart
+    /// Writes the figures to docs/performance.md, without the goals, and draws its chart
     #[arg(long)]
     write: bool,
     /// Runs inside of a host: keeps instances alive at this address
@@ -62,7 +62,7 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only the benchmarks with these names, which docs/performance.md has above each table
+    /// Only the benchmarks with these names, which docs/performance.md lists
     only: Vec<String>,
 }
 
@@ -139,6 +139,6 @@ fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "error: dockerfiles: {err:#}");
         failed = true;
     }
-    let _ = write!(std::io::stdout(), "{}", table.render());
+    let _ = write!(std::io::stdout(), "{}{}", table.render(), table.goal_summary());
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

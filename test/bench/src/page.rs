@@ -1,4 +1,6 @@
 //! Writes results into `docs/performance.md`. Only the text between a section's two markers is replaced.
+//!
+//! The page is for users. To publish another benchmark, add its two markers to the page.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -29,7 +31,7 @@ const HEADLINES: [(&str, &str, &str); 10] = [
     ("Memory of each idle job", "memory of one of 1,000 idle jobs", "MB"),
 ];
 
-/// Replaces or adds the section of a measurement, and updates the summary and the chart.
+/// Replaces the section of a benchmark, and updates the summary and the chart.
 pub(crate) fn write(name: &str, rounds: usize, table: &Table) -> anyhow::Result<()> {
     let body = format!("`script/bench --rounds {rounds} {name}` on {}.\n\n{}", hardware()?, table.markdown());
     let page = fs::read_to_string(PAGE).with_context(|| format!("read {PAGE}"))?;
@@ -42,12 +44,13 @@ pub(crate) fn write(name: &str, rounds: usize, table: &Table) -> anyhow::Result<
     fs::write(CHART, svg).with_context(|| format!("write {CHART}"))
 }
 
+/// Returns the page unchanged if it has no section of this name.
 fn with_section(page: &str, name: &str, body: &str) -> String {
-    let (begin, end) = (format!("<!-- begin {name} -->"), format!("<!-- end {name} -->"));
-    let section = format!("{begin}\n\n{body}\n{end}");
+    let begin = format!("<!-- begin {name} -->");
+    let end = format!("<!-- end {name} -->");
     match (page.split_once(&begin), page.split_once(&end)) {
-        (Some((before, _)), Some((_, after))) => format!("{before}{section}{after}"),
-        _ => format!("{page}\n## {name}\n\n{section}\n"),
+        (Some((before, _)), Some((_, after))) => format!("{before}{begin}\n{body}{end}{after}"),
+        _ => page.to_owned(),
     }
 }
 
@@ -88,12 +91,26 @@ fn hardware() -> anyhow::Result<String> {
 mod tests {
     use super::*;
 
+    const TWO_SECTIONS: &str =
+        "<!-- begin http -->\n1\n<!-- end http -->\n\nAn explanation.\n\n<!-- begin http2 -->\n2\n<!-- end http2 -->\n";
+
     #[test]
     fn measuring_one_part_again_keeps_the_figures_of_the_others() {
-        let page = with_section(&with_section("# Page\n", "http", "1\n"), "http2", "2\n");
-        let page = page.replace("## http\n", "## Plain HTTP\n\nAn explanation.\n");
-        assert!(page.contains("\n1\n") && page.contains("\n2\n"));
-        assert_eq!(with_section(&page, "http", "3\n"), page.replace("\n1\n", "\n3\n"));
+        assert_eq!(with_section(TWO_SECTIONS, "http", "3\n"), TWO_SECTIONS.replace("\n1\n", "\n3\n"));
+    }
+
+    #[test]
+    fn a_benchmark_without_a_section_is_not_published() {
+        assert_eq!(with_section(TWO_SECTIONS, "scheduler", "3\n"), TWO_SECTIONS);
+    }
+
+    #[test]
+    fn the_page_names_every_benchmark() {
+        let page = fs::read_to_string(PAGE).unwrap();
+        for (name, _) in crate::ALL {
+            let has_section = page.contains(&format!("<!-- begin {name} -->"));
+            assert!(has_section || page.contains(&format!("`{name}`")), "{name}");
+        }
     }
 
     #[test]

@@ -8,6 +8,12 @@ use flynn_scenarios::Load;
 use crate::ratio::Ratio;
 
 const HEADINGS: [&str; 5] = ["Measurement", "Flynn", "Compared with", "Ratio", "Goal and result"];
+/// The last column holds our own goals, which the terminal shows and the performance page omits.
+const GOAL_COLUMN: usize = 4;
+
+/// Rows whose label contains one of these texts help to explain another row. Only the terminal shows them.
+const DETAILS: [&str; 6] =
+    ["idle: ", "cached programs", "CPU per request", "more than by hand", "platform's part of", "blob store, folder"];
 
 /// Measurements of one thing.
 #[derive(Clone, Debug, Default)]
@@ -120,21 +126,31 @@ impl Table {
         self.rows.extend(other.rows);
     }
 
-    /// Returns the table without its empty columns.
+    /// Returns the table for the performance page, without goals, details and empty columns.
     pub(crate) fn markdown(&self) -> String {
-        let head = HEADINGS.map(str::to_owned);
-        let rule = HEADINGS.map(|_| "---".to_owned());
-        let columns: Vec<_> =
-            (0..head.len()).filter(|column| self.rows.iter().any(|row| row[*column] != "-")).collect();
+        let rows: Vec<_> = self.rows.iter().filter_map(published_row).collect();
+        let columns: Vec<_> = (0..GOAL_COLUMN).filter(|column| rows.iter().any(|row| row[*column] != "-")).collect();
+        let rule = ["---"; GOAL_COLUMN];
 
-        let mut text = String::new();
-        for row in [&head, &rule].into_iter().chain(&self.rows) {
-            let cells: Vec<_> = columns.iter().map(|column| row[*column].as_str()).collect();
-            let _ = writeln!(text, "| {} |", cells.join(" | "));
+        let mut text = markdown_line(&HEADINGS, &columns) + &markdown_line(&rule, &columns);
+        for row in &rows {
+            text += &markdown_line(row, &columns);
         }
         text
     }
 
+    /// Returns a line that says how many goals are met, or nothing if no row has a goal.
+    pub(crate) fn goal_summary(&self) -> String {
+        let goals = self.rows.iter().filter(|row| row[GOAL_COLUMN] != "-").count();
+        if goals == 0 {
+            return String::new();
+        }
+
+        let missed = self.rows.iter().filter(|row| row[GOAL_COLUMN].contains("MISSED")).count();
+        format!("\nGoals met: {} of {goals}\n", goals - missed)
+    }
+
+    /// Returns the whole table for the terminal, with each goal and whether it is met.
     pub(crate) fn render(&self) -> String {
         let head = HEADINGS.map(str::to_uppercase);
         let rows: Vec<_> = std::iter::once(&head).chain(&self.rows).collect();
@@ -150,5 +166,60 @@ impl Table {
             text.push('\n');
         }
         text
+    }
+}
+
+/// Returns the cells of a row as the performance page shows them, or `None` if the row is a detail.
+fn published_row(row: &[String; 5]) -> Option<[&str; GOAL_COLUMN]> {
+    let [label, ours, theirs, ratio, _goal] = row;
+    if DETAILS.iter().any(|detail| label.contains(detail)) {
+        return None;
+    }
+
+    if theirs == "-" {
+        return Some([label, ours, theirs, ratio]);
+    }
+    // Two ranges beside the ratio's own interval would bury the three figures that a reader compares.
+    Some([label, without_range(ours), without_range(theirs), ratio])
+}
+
+fn without_range(cell: &str) -> &str {
+    cell.split_once(" (").map_or(cell, |(median, _)| median)
+}
+
+fn markdown_line(cells: &[&str], columns: &[usize]) -> String {
+    let cells: Vec<_> = columns.iter().map(|column| cells[*column]).collect();
+    format!("| {} |\n", cells.join(" | "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a table with a goal that is met, a goal that is missed, and a detail.
+    fn example() -> Table {
+        let mut table = Table::default();
+        table.bound_median("push, s", &Series(vec![1.0, 2.0, 3.0]), 5.0);
+        table.compare("start, ms", &Series(vec![2.0, 4.0, 6.0]), "runc", &Series(vec![1.0, 2.0, 3.0]), 1.0);
+        table.note("idle: router (1)", "9.5 MB", "-");
+        table
+    }
+
+    #[test]
+    fn the_page_gets_figures_and_ratios_but_no_goals_or_details() {
+        let expected = "| Measurement | Flynn | Compared with | Ratio |\n\
+                        | --- | --- | --- | --- |\n\
+                        | push, s | 2.00 (1.00 to 3.00) | - | - |\n\
+                        | start, ms | 4.00 | runc 2.00 | 2.00 × (2.00 to 2.00) |\n";
+        assert_eq!(example().markdown(), expected);
+    }
+
+    #[test]
+    fn the_terminal_gets_every_row_with_its_goal() {
+        let text = example().render();
+        for expected in ["≤ 5 ok", "≤ 1 × MISSED", "idle: router (1)"] {
+            assert!(text.contains(expected), "{text}");
+        }
+        assert_eq!(example().goal_summary(), "\nGoals met: 1 of 2\n");
     }
 }
