@@ -12,7 +12,7 @@ use crate::users_push_code::Repository;
 
 const PAGES: [&str; 2] = [
     include_str!("../../../../../docs/operations/backups.md"),
-    include_str!("../../../../../docs/operations/restore.md"),
+    include_str!("../../../../../docs/operations/restore-data.md"),
 ];
 const SETTINGS: &str = r#"ALTER DATABASE :"DBNAME" SET search_path = "My App", public;
     ALTER DATABASE :"DBNAME" SET timezone = 'Europe/Berlin'; ALTER ROLE CURRENT_USER SET statement_timeout = '77s';"#;
