@@ -3,6 +3,21 @@
 //! `commands` has a file per command, and `usage` parses command lines. `context` connects to the cluster, using the
 //! configuration in `local` and the tokens of `oauth`. `output` and `table` print results. API requests are in
 //! `flynn-controller-client`.
+//!
+//! # The life of a command
+//!
+//! ```text
+//! words ─► usage (help text) ─► commands/<command> ─► controller-client ─► cluster
+//!                                    │  ▲
+//!           ~/.flynnrc, git remotes ─┘  └─ events, resumed by id: scale, deploy, delete
+//! ```
+//!
+//! Arguments are parsed by the command's help text, so the parser and the help cannot disagree. A long-running command
+//! follows events from before its own request, so the command can reconnect at any time.
+//!
+//! `flynn exec` reaches a socket of the container's process 1, which starts the command with the job's own rights.
+//! `flynn cp` and `flynn port-forward` run tools of `flynn-init` in the same way, so these commands need nothing from
+//! the image.
 
 #![forbid(unsafe_code)]
 

@@ -59,6 +59,18 @@ fn links_lead_to_headings() {
     report("links to headings that do not exist:", wrong);
 }
 
+/// A newcomer reads the whole map before the first change, which takes about ten minutes at this size.
+const MAX_MAP_BYTES: usize = 15_000;
+
+#[test]
+fn the_map_stays_short() {
+    let size = text("ARCHITECTURE.md").expect("ARCHITECTURE.md is text").len();
+    assert!(
+        size <= MAX_MAP_BYTES,
+        "ARCHITECTURE.md has {size} bytes, but may have {MAX_MAP_BYTES}: explain how a part works at the head of its crate"
+    );
+}
+
 #[test]
 fn the_map_has_every_package() {
     let map = text("ARCHITECTURE.md").expect("ARCHITECTURE.md is text");

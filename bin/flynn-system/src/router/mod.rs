@@ -1,4 +1,24 @@
 //! `flynn-system router`
+//!
+//! # Replacing a running router
+//!
+//! ```text
+//! old ── starts, or is met at --handover ─► new      both have the same listening sockets (SCM_RIGHTS)
+//! old  serves                               new      loads routes, serves
+//! old ◄─────────────── serving ──────────── new
+//! old ─────────────── yours ──────────────► new      registers in discoverd at the same address
+//! old  finishes its connections             new
+//! old ─────────────── released ───────────► new      a backend that is down has no request there either
+//! ```
+//!
+//! The listening sockets outlive the workers, which get duplicates. Closing a duplicate never resets queued
+//! connections. If the new process exits early, the old process serves again on the sockets that it has kept.
+//!
+//! The first process exits last. That process becomes a supervisor by exec, which also removes any stalled thread, and
+//! is the subreaper of its successors. The supervisor forwards signals. A process that is shutting down ignores
+//! SIGUSR2, so the supervisor repeats that signal until a newer process exists.
+//!
+//! A watchdog thread checks the heartbeats of the workers, and triggers a replacement when a worker stalls.
 
 mod acme;
 mod instance;

@@ -8,6 +8,12 @@
 //! ```
 //!
 //! **Invariant:** slow input or output never delays a signal.
+//!
+//! # Broken connections
+//!
+//! Both `flynn run` and `flynn-host run` use this crate. The other end of the connection is the job's monitor. The
+//! daemon, the controller and the router only relay bytes, and may restart. Both ends buffer unacknowledged bytes, and
+//! send these bytes again after reconnecting.
 
 #![forbid(unsafe_code)]
 

@@ -10,6 +10,31 @@
 //! **Invariant:** only the leader starts and stops jobs, and only after every host has been listed or has timed out.
 //! **Invariant:** a missing job is looked up, never assumed dead. It counts as stopped only if its host says so, or if
 //! its host fails ten seconds of health checks while another host is healthy.
+//!
+//! # How jobs are scheduled
+//!
+//! ```text
+//! discovery ┐                                    ┌─► hosts: start, stop, list, check
+//! hosts     ├─ events ─► World ─► plan ─ actions ┼─► controller: jobs, volumes, scale requests
+//! controller┤              ▲                     └─► results ─┐
+//! routers   ┘              └──────────── events ◄─────────────┘
+//! ```
+//!
+//! * A plan examines only the formations, jobs and hosts that events have touched since the last plan.
+//! * The leader's requests carry its term. Hosts do not reject earlier terms yet.
+//! * After a job's third crash in a row, or after 30 s without a suitable host, the scheduler adds the reason to the
+//!   scale request as an event. `flynn scale` and deployments fail with that reason.
+//! * Omni jobs with volumes are replaced one host at a time (`plan::rolling`). The worker scales the new release up and
+//!   the old release to 0, and the scheduler sets the pace.
+//! * Router events arrive through the API of each host (`GET /host/router/events`), so firewalls between hosts need not
+//!   open the routers' own port.
+//! * A router that has the same routes and backends as the previous router sends only a digest of them. The world keeps
+//!   one bit per router for each route and backend. A larger cluster therefore adds little traffic and memory.
+//!
+//! # The simulator
+//!
+//! The simulator in `tests` replays the same random histories in every run. `PROPTEST_RNG_SEED` selects other
+//! histories, and `PROPTEST_CASES` sets their number. Histories that once failed are kept as regression tests.
 
 #![forbid(unsafe_code)]
 

@@ -6,6 +6,25 @@
 //!
 //! **Invariant:** one worker at a time runs a job, and it acts only under a valid lease.
 //! **Invariant:** the planners and the state machine in [`deploy`] use no clock, socket or database.
+//!
+//! # The life of a deployment
+//!
+//! ```text
+//! que_jobs ─► lease ─► observe ─► rollout_planner ─► state_machine ─► scale requests, release (controller API)
+//!                       ▲            pure, no clock       │               │
+//!                       └── events, by id ◄───────────────┼───────────────┘
+//!                                                         └─► one transaction: result, last event, task removed
+//! ```
+//!
+//! The worker derives each step from the jobs that are running, and stores only `deployments.failure`. A worker
+//! recognises its own lease by the `locked_until` value that it wrote last.
+//!
+//! For apps, only the jobs of the new release decide the outcome, so old jobs may crash or hang. The new jobs must stay
+//! up for the app's minimum uptime (`uptime_check`). An old job with a volume stops before its replacement starts.
+//!
+//! Database peers are replaced one at a time, on their volumes. Discovery and the formations guide that procedure,
+//! because the task queue may live in the database that is being deployed. A rollback of a database is the same
+//! procedure with the releases swapped.
 
 #![forbid(unsafe_code)]
 

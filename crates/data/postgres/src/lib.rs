@@ -7,6 +7,18 @@
 //! startup.
 //! **Invariant:** a database is created only for a new cluster; a volume that lost its database reports an error.
 //! **Invariant:** only one server uses a volume, even if its peer has died: both hold the volume's lock.
+//!
+//! # Generations
+//!
+//! A generation is recorded as the name of a replication origin, which is replicated but never dumped. Before a standby
+//! follows its upstream, the standby compares the generations of both servers. A standby discards diverged data only in
+//! exchange for a complete copy that is further ahead. Each standby streams from a slot that is named after both peers.
+//!
+//! # Limits of apps
+//!
+//! The primary's peer also applies the limits of apps (`quota`). The peer refuses writes with triggers that no dump
+//! shows, and limits the memory of the server's processes. To tell apps from the platform, the peer reads the
+//! controller's tables.
 
 #![forbid(unsafe_code)]
 

@@ -24,6 +24,23 @@
 //! **Invariant:** the state is only ever written with the index at which it was read.
 //! **Invariant:** no peer needs an operator to rejoin its cluster: a deposed one becomes an async.
 //! **Invariant:** no new cluster starts on existing data: a used volume without a cluster state waits for an operator.
+//!
+//! # The life of a peer
+//!
+//! ```text
+//! discoverd service ─► views ─► sirenia::next(state, event) ─► effects ─► fence │ write (compare-and-set) │ configure
+//!  (state, instances)              pure, no clock                         the database of the peer's volume
+//! ```
+//!
+//! The cluster state is the metadata of one discoverd service. The driver runs one operation at a time, and reports the
+//! result to the state machine. The results of abandoned operations are ignored. The primary and the sync probe each
+//! other's host, and deregister a partner that has vanished.
+//!
+//! # The simulator
+//!
+//! The simulator in `tests` breaks peers, networks and writes at random. For each safety rule, a test disables the rule
+//! and checks that the simulator notices. `FLYNN_SIRENIA_SEEDS` sets the number of histories, and `FLYNN_SIRENIA_SEED`
+//! sets the first seed.
 
 #![forbid(unsafe_code)]
 

@@ -9,6 +9,27 @@
 //! **Invariant:** a branch moves only after its code was deployed.
 //! **Invariant:** the code being built gets no cluster key.
 //! **Invariant:** a client's disconnect cancels a build, but not a deployment that has started.
+//!
+//! # The life of a build
+//!
+//! ```text
+//! gitreceive (has the keys) ◄── a secret URL, the job's only credential ──► slugbuilder (root)
+//!   order, code, cache ─► /app ─► .slugignore ─► buildpacks (user flynn) ─► Procfile or .release ─► layers ─► result
+//! ```
+//!
+//! Every build has a row in the controller, and the receiver reports the build's log to that row. A build without a
+//! client starts as such a row: a request or a repository's webhook queues the build, and a receiver claims the build
+//! and fetches the code. The firewall keeps the build job away from the APIs of hosts and discovery. `flynn-slug`
+//! describes the work inside that job.
+//!
+//! The controller sends an app's build to the host that has the app's workspace. The receiver exports only the large
+//! folders that this workspace lacks, and names the folders by their trees in git. For a folder that has changed, the
+//! receiver sends only the difference.
+//!
+//! # Repositories
+//!
+//! The blob store holds each repository as one git pack per push, and a manifest that is updated with compare-and-set.
+//! The repositories on a receiver's disk are only a cache.
 
 #![forbid(unsafe_code)]
 

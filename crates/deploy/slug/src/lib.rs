@@ -10,6 +10,23 @@
 //! **Invariant:** the runner replaces itself with the command, which gets the signals and sets the exit status.
 //! **Invariant:** app and buildpack code runs as the user `flynn`, which cannot read the receiver's URL.
 //! **Invariant:** builds of equal code that produce equal files produce equal layers, unless they reuse earlier ones.
+//!
+//! # Buildpacks and stacks
+//!
+//! The built-in buildpacks in `buildpacks/` are shell scripts with Heroku's three hooks. The file `order` says in which
+//! sequence they are tried. Buildpacks run in the image `stack-build`, and the app runs in `stack-run`, which has the
+//! same languages. Recipes whose names end in `-24` are the older stack, on which apps stay until they ask to move.
+//! `script/test-buildpacks` builds and runs `examples/` and `test/apps/` in the real images, without a cluster.
+//!
+//! # Layers
+//!
+//! A build reuses the layers that have not changed. Files in a layer get the modification time of the newest source
+//! file, or the time of the build if that commit was built before. During the build, the files have the current time,
+//! because some tools compare times.
+//!
+//! A build leaves its cache and its untouched large folders in one directory, the workspace. The host keeps the job's
+//! scratch file system with only that directory (`rootfs::workspaces` in `flynn-volume`). When a large folder changes,
+//! the difference becomes a layer with whiteouts above the folder's own layer (`patch`).
 
 #![forbid(unsafe_code)]
 

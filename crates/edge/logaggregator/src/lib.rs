@@ -7,6 +7,11 @@
 //! **Invariant:** memory is bounded: by messages for each app, by bytes for all of them; a slow reader holds one batch.
 //! **Invariant:** a cursor never covers a message that did not arrive, so a host that resumes after it loses nothing.
 //! **Invariant:** a message that arrives again changes nothing.
+//!
+//! # Followers that fall behind
+//!
+//! When a follower has missed lines, the aggregator names the two cursors between which the lines are missing. The
+//! controller then fetches these lines from the hosts.
 
 #![forbid(unsafe_code)]
 

@@ -14,6 +14,27 @@
 //! **Invariant:** bodies are streamed, never buffered; a request is retried only if none of its body was read.
 //! **Invariant:** a request stays on one thread, and no lock is held while waiting.
 //! **Invariant:** an invalid route, certificate or instance affects no other.
+//!
+//! # The life of a request
+//!
+//! Each worker has its own listeners and backend connections, and the kernel spreads clients over the workers. Workers
+//! share only the snapshot, the load counters and the metrics.
+//!
+//! `guard` validates request heads before hyper sees them, and disconnects slow clients. A rejected request is replaced
+//! with a placeholder, so that the normal handler sends the error in the right order. The handler picks the route, and
+//! tries backends as `http::retry` allows. The request is counted and logged when its response body is dropped.
+//!
+//! Our own HTTP/1.1 client, `backend::http1`, runs in the request's task. The client spawns a task only for an upload
+//! that outlasts the start of the response.
+//!
+//! # Changes of routes and certificates
+//!
+//! The task in `snapshot_builder` is the only writer of the snapshot. That task applies changes in order, and publishes
+//! the events that the scheduler follows while it replaces jobs. The task also passes the required domains to
+//! `flynn-acme`, which returns certificates and challenges. In a cluster, one router holds the lease to order
+//! certificates, and the controller rejects writes from earlier terms.
+//!
+//! The module `router` of `flynn-system` describes how a new process replaces a running router.
 
 #![forbid(unsafe_code)]
 

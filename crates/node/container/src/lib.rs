@@ -12,6 +12,12 @@
 //! **Invariant**: everything that [`Runtime::start`] creates is found and removed by [`Runtime::destroy`] from the run
 //! directory alone, even if the starting process was killed halfway.
 //! **Invariant**: unsafe code is in `sys` only.
+//!
+//! # Building a container
+//!
+//! The supervisor works in a mount namespace that has only the job's own files (`mount_namespace`), so a start does not
+//! copy the mounts of all other jobs. An app's container is built as the host's root, and its process 1 then enters the
+//! user namespace. The daemon builds the seccomp filter, and that filter is installed last.
 
 mod bundle;
 mod cgroup;

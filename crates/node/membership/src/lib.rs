@@ -10,6 +10,23 @@
 //! **Invariant:** a cluster has one secret. It is on disk before it is used for data or given to another host.
 //! **Invariant:** a host with a secret never returns to clear text, nor to an earlier secret ([`rotation`]).
 //! **Invariant:** the secret crosses the network only encrypted to the host that asked for it.
+//!
+//! # How a host joins
+//!
+//! ```text
+//! new host ── POST /cluster/join, from port 1112, past the tunnel ─► member: by token, network or invitation
+//!          ◄─ the secret and the other hosts, encrypted ───────────
+//! new host ══ WireGuard, with keys derived from secret and address ═► discoverd: announce, learner, voter
+//! ```
+//!
+//! For each member's address, routing rules send the cluster's ports into the tunnel. A connection from such an address
+//! therefore proves that the sender has the key. The firewall drops the packets that a missing route would let out in
+//! clear text. A member also sends the join request, to introduce its own address.
+//!
+//! The node that creates a Raft cluster creates the secret first. In a cluster of an earlier release, one host creates
+//! the secret once all hosts have agreed, and the other hosts ask that host.
+//!
+//! After a rotation, hosts keep the earlier keys of the database for reading, and backups include these keys.
 
 #![forbid(unsafe_code)]
 

@@ -21,6 +21,17 @@
 //! **Invariant**: routes to other hosts are removed only after the lease document has been read.
 //!
 //! All kernel state is made in the network namespace of the calling thread; no runtime thread ever changes its own.
+//!
+//! # Who may reach what
+//!
+//! The firewall recognises containers by their MAC address. On the way to another host's API, the firewall masquerades
+//! only the containers that may control hosts: the controller, the scheduler and operators' system apps. Other
+//! components arrive with their own address, and can use only the open endpoints. Apps' jobs reach discovery only on
+//! their own host.
+//!
+//! The network policy is a document in discoverd, and each host publishes the addresses of its jobs beside that
+//! document. A new job does not wait for the rules, because the destinations that all apps may reach depend only on the
+//! MAC address.
 #![forbid(unsafe_code)]
 
 mod access;

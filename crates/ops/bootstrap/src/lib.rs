@@ -7,6 +7,19 @@
 //!
 //! **Invariant:** every secret, id and volume name is on disk before it is used.
 //! **Invariant:** secrets go to the state file, to releases and nowhere else, unless the caller asks to see them.
+//!
+//! # How a cluster begins
+//!
+//! ```text
+//! manifest ─► step by step ─► hosts: first jobs (database, controller, scheduler), started directly
+//!    │            │      └──► controller: the same as apps, then all other apps; the scheduler starts those
+//!    ▼            ▼
+//! templates ◄─ state file: every id, secret and volume, written before it is used
+//! ```
+//!
+//! The manifest gives the order, and the catalogue fills in the apps. Each step inspects the cluster before it acts.
+//! Once a scheduler leads, that scheduler adopts the jobs that were started directly, and recognises them by the
+//! metadata that every job of an app carries.
 
 #![forbid(unsafe_code)]
 

@@ -5,6 +5,12 @@
 //!
 //! **Invariant:** the lost hosts are locked out before the survivor changes anything.
 //! **Invariant:** every step is safe to repeat, and the daemon remembers an unfinished recovery.
+//!
+//! # Locking the lost hosts out
+//!
+//! The survivor appends a membership of one node, with a new id, to its Raft log. When the survivor later refuses a
+//! join request, the refusal carries a value that is derived from the old secret. A returning host recognises that
+//! value, and retires.
 
 #![forbid(unsafe_code)]
 
