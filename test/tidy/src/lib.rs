@@ -9,6 +9,8 @@
 #[cfg(test)]
 mod documents;
 #[cfg(test)]
+mod modules;
+#[cfg(test)]
 mod names;
 #[cfg(test)]
 mod packages;

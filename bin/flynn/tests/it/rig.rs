@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use flynn_controller::{Config, serve};
+use flynn_controller::{Config, Mode, serve};
 use flynn_http::Client;
 use flynn_test_postgres::Database;
 use flynn_types::controller::{App, Release};
@@ -169,7 +169,7 @@ impl Rig {
         let mut config = Config { default_route_domain: DOMAIN.into(), ..Config::new(KEY) };
         change(&mut config);
         let shutdown = CancellationToken::new();
-        let serving = serve(config, database.options(), listener, None, shutdown.clone());
+        let serving = serve(config, database.options(), listener, Mode::Standalone, shutdown.clone());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("serve") }));
         // A stub blob store that accepts deletions.
         let (listener, files) = listen().await;

@@ -1,45 +1,38 @@
 //! The controller: an HTTP API for the cluster's desired state, stored in PostgreSQL.
 //!
-//! [`Config::from_vars`] reads the settings, and [`serve`] runs the API. `api` has a file per resource with its
-//! handlers and rules, `store` a file per table with its queries, `database` the schema and [`migrate`], `events` the
-//! streams, `auth` the credentials and permissions, and `login` the site of the dashboard. `builds`, `cron` and
-//! `notify` work in the background.
+//! [`Config::from_vars`] reads the settings, and [`serve()`] runs one process that is made of these crates:
 //!
-//! **Invariant:** every change is committed together with the event that reports it.
-//! **Invariant:** no handler runs before the permission of its endpoint was checked.
-//! **Invariant:** ids of events become visible in their order.
-//! **Invariant:** processes keep no state of their own, so any of them can handle any request.
+//! ```text
+//! controller      the process, and the handlers of apps, releases, formations, jobs, routes and resources
+//! features        people, notifications, builds, monitoring, backups ─► instances; each with its endpoints and tasks
+//! endpoints       registration, admission, validation of input, the API's description
+//! core            callers and permissions, and the rules of apps, releases, resources and routes
+//! store           migrations, transactions with their events, queries
+//! background      the driver of all background tasks
+//! ```
+//!
+//! `api` has a file of handlers for each kind of object. A handler reads the request, calls a rule or a query, and returns JSON.
+//! `tasks` lists all background tasks, and chooses them by the [`Mode`].
+//!
+//! Every controller fires schedules (`cron`). One transaction stores a run together with the schedule's next time, and the job's id
+//! is stored before a host is asked, so a scheduled run never starts twice.
+//!
+//! **Invariant:** a crate uses only the crates below it, and the modules of a crate form no circle. `test/tidy` checks both.
+//! **Invariant:** the controller never calls its own API.
 
 #![forbid(unsafe_code)]
 
 mod api;
-mod app_data;
-mod audit;
-mod auth;
-mod backups;
-mod builds;
-mod config;
 mod cron;
-mod database;
-mod error;
-mod events;
-mod history;
-mod hosts;
-mod input;
-mod instances;
-mod login;
-mod metrics;
-mod names;
-mod notify;
-mod quota;
-mod scheduler;
+mod encryption;
+mod purge;
 mod serve;
 mod service_meta;
-mod state;
-mod store;
+mod tasks;
 
-pub use auth::{Keys, TokenError, TokenKey};
-pub use config::{Config, ConfigError, Ports, vars};
-pub use database::{MigrateError, migrate};
-pub use login::SingleSignOn;
-pub use serve::{Discovery, ServeError, serve};
+pub use api::endpoints;
+pub use flynn_core::config::{Config, ConfigError, Ports, SingleSignOn, vars};
+pub use flynn_core::credentials::{Keys, TokenError, TokenKey};
+pub use flynn_core::{Discovery, Mode};
+pub use flynn_store::{MigrateError, migrate};
+pub use serve::{ServeError, serve};

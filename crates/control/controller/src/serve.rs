@@ -4,9 +4,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use flynn_background::Driver;
+use flynn_core::config::Config;
+use flynn_core::events::Feed;
+use flynn_core::{ApiState, Discovery, Mode, volumes};
 use flynn_discoverd_client::{Client as Discoverd, Registration};
 use flynn_http::ServerOptions;
-use flynn_types::discoverd::{CONTROLLER_SERVICE, Instance};
+use flynn_store as store;
+use flynn_store::{Change, MigrateError, SchemaChange, migrate};
+use flynn_types::discoverd::CONTROLLER_SERVICE;
 use flynn_types::error::with_causes;
 use sqlx::postgres::PgConnectOptions;
 use tokio::net::TcpListener;
@@ -14,11 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::config::Config;
-use crate::database::{self, Change, MigrateError, SchemaChange, migrate};
-use crate::events::Feed;
-use crate::state::ApiState;
-use crate::{api, backups, builds, cron, instances, login, notify, service_meta, store};
+use crate::{api, tasks};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -34,53 +36,35 @@ pub enum ServeError {
     Serve(#[from] io::Error),
 }
 
-/// The controller's registration in discoverd.
-#[derive(Clone, Debug)]
-pub struct Discovery {
-    pub client: Discoverd,
-    /// Registered as `controller`. Other components read the key from its metadata.
-    pub instance: Instance,
-}
-
 /// Runs the API until `shutdown` is cancelled: waits for the database, brings it up to date, serves.
 pub async fn serve(
     config: Config,
     database: PgConnectOptions,
     listener: TcpListener,
-    discovery: Option<Discovery>,
+    mode: Mode,
     shutdown: CancellationToken,
 ) -> Result<(), ServeError> {
     let changes = SchemaChange::default();
-    let pool = database::pool(database, changes.clone());
-    let client = discovery.as_ref().map(|discovery| discovery.client.clone());
-    let Some(prepared) = shutdown.run_until_cancelled(prepare(&pool, client.as_ref())).await else { return Ok(()) };
+    let pool = store::pool(database, changes.clone());
+    let client = mode.discovery().map(|discovery| &discovery.client);
+    let Some(prepared) = shutdown.run_until_cancelled(prepare(&pool, client)).await else { return Ok(()) };
     let _following_keys = prepared?;
     if shutdown.run_until_cancelled(adopt_volumes(&pool)).await.is_none() {
         return Ok(());
     }
-    let _reencrypting = AbortOnDropHandle::new(tokio::spawn(database::reencrypt::run(pool.clone())));
+
     // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };
     let newest = newest.await.map_err(ServeError::Database)?;
-    let state = ApiState::new(
-        config,
-        Feed::start(pool.clone(), changes, newest, shutdown.clone()),
-        pool.clone(),
-        client,
-        shutdown.clone(),
-    );
-    let _publishing = AbortOnDropHandle::new(tokio::spawn(service_meta::publish(state.clone())));
-    let _scheduling = AbortOnDropHandle::new(tokio::spawn(cron::run(state.clone())));
-    let _tidying = AbortOnDropHandle::new(tokio::spawn(login::upkeep::run(state.clone())));
-    let _dispatching = AbortOnDropHandle::new(tokio::spawn(builds::dispatch(state.clone())));
-    state.tasks.spawn(notify::run(state.clone(), discovery.clone()));
-    let router = login::in_front_of(api::router(state.clone()), state.clone());
+    let feed = Feed::start(pool.clone(), changes, newest, shutdown.clone());
+    let state = ApiState::new(config, feed, pool.clone(), mode, shutdown.clone());
+    let driver = Driver::start(tasks::of_mode(&state), &state.task_results, &shutdown);
+
+    let router = flynn_people::in_front_of(api::router(state.clone()), state.clone());
     let address = listener.local_addr()?;
-    let _keeping_instances = AbortOnDropHandle::new(tokio::spawn(instances::start(state.clone(), address)));
-    let _backing_up = AbortOnDropHandle::new(tokio::spawn(backups::run(state.clone())));
-    let _purging = AbortOnDropHandle::new(tokio::spawn(api::purge_deleted(state.clone())));
-    let registration = discovery.map(|discovery| register(&discovery, address));
+    let registration = state.mode.discovery().map(|discovery| register(discovery, address));
     info!(%address, "listening");
+
     let heartbeats = &["/acme/lease"];
     let options =
         ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, heartbeats, ..ServerOptions::default() };
@@ -92,8 +76,10 @@ pub async fn serve(
         }
     };
     let (served, ()) = tokio::join!(serving, deregistering);
+
     state.tasks.close();
-    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, state.tasks.wait()).await.is_err() {
+    let finishing = async { tokio::join!(state.tasks.wait(), driver.wait()) };
+    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, finishing).await.is_err() {
         warn!(tasks = state.tasks.len(), "aborting tasks that exceed the shutdown grace period");
     }
     pool.close().await;
@@ -102,7 +88,7 @@ pub async fn serve(
 
 /// Retries, because a scheduler could give a job the stale data of a volume that is not detached yet.
 async fn adopt_volumes(pool: &sqlx::PgPool) {
-    while let Err(err) = async { api::adopt_volumes(Change::begin(pool).await?).await }.await {
+    while let Err(err) = async { volumes::adopt(Change::begin(pool).await?).await }.await {
         warn!(err = with_causes(&err), "cannot number the volumes of apps: trying again");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use flynn_discoverd_client::Client as Discoverd;
+use flynn_background::{Outcome, Task};
+use flynn_core::{ApiState, Discovery};
+use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
+use flynn_store as store;
 use flynn_types::discoverd::{CONTROLLER_SERVICE, ControllerMeta};
-use flynn_types::error::with_causes;
-use tracing::warn;
-
-use crate::state::ApiState;
-use crate::store;
 
 /// Covers deletions, and a discovery that has lost its state.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -16,22 +14,21 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Below the limit of a document in discovery. Only the check of releases protects the services that do not fit.
 const MAX_OWNERS_BYTES: usize = 480 << 10;
 
-/// Runs until it is cancelled.
-pub(crate) async fn publish(api: ApiState) {
-    let Some(discoverd) = &api.discoverd else { return };
-    loop {
-        let delay = match write(&api, discoverd).await {
-            Ok(()) => REFRESH_INTERVAL,
-            Err(err) => {
-                warn!(err = with_causes(&*err), "cannot publish the owners of services");
-                RETRY_DELAY
-            }
-        };
-        let _ = tokio::time::timeout(delay, api.services_changed.notified()).await;
-    }
+#[derive(Debug, thiserror::Error)]
+enum PublishError {
+    #[error("cannot read the owners of services")]
+    Database(#[from] sqlx::Error),
+    #[error("cannot publish the owners of services")]
+    Discovery(#[from] DiscoverdError),
 }
 
-async fn write(api: &ApiState, discoverd: &Discoverd) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+pub(crate) fn task(api: &ApiState, discovery: &Discovery) -> Task {
+    Task::new("service-owners", REFRESH_INTERVAL, (api.clone(), discovery.client.clone()), publish)
+        .retry_after(RETRY_DELAY)
+        .woken_by(&api.wakeups.services)
+}
+
+async fn publish((api, discoverd): (ApiState, Discoverd)) -> Result<Outcome, PublishError> {
     // Read first, so that the write fails if another controller has published a later state meanwhile.
     let document = discoverd.document::<Option<ControllerMeta>>(CONTROLLER_SERVICE);
     let (index, old) = document.read().await?.map_or((0, None), |revision| (revision.index, revision.value));
@@ -53,5 +50,5 @@ async fn write(api: &ApiState, discoverd: &Discoverd) -> Result<(), Box<dyn std:
     if new != old {
         document.compare_and_set(index, new).await?;
     }
-    Ok(())
+    Ok(Outcome::Done)
 }

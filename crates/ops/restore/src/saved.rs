@@ -120,10 +120,9 @@ impl Backup {
     }
 
     pub(crate) async fn open(config: &Config, server: &Server, order: &RestoreRequest) -> Result<Self> {
-        // The controller would have their providers purge them. Older schemas lack the table.
-        let _ = sqlx::query("DELETE FROM deleted_objects").execute(&mut server.connect(&order.database).await?).await;
-
-        let environment = server.environment(&order.database);
+        // In any other mode, the controller would purge the backup's deleted resources at their providers.
+        let restore_mode = ("RESTORE_MODE".to_owned(), "true".to_owned());
+        let environment = server.environment(&order.database).into_iter().chain([restore_mode]);
         let controller = Service::start(&config.program, "controller", "AUTH_KEY", server.dir(), environment).await?;
         let client = Client::new(&controller.url, controller.key.expose());
         let reading = || "read the apps of the backup".to_owned();

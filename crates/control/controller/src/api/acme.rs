@@ -8,18 +8,14 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use flynn_core::auth::Permission;
+use flynn_core::{ApiState, managed_certificates, routes};
+use flynn_endpoints::{Endpoints, Input, RawBody};
+use flynn_store as store;
+use flynn_store::{Change, Error, NewEvent, Result, invalid};
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, WithExternalAccount};
 use flynn_types::controller::EventType;
 use flynn_types::error::{ApiError, ErrorCode};
-
-use super::{managed_certificate, route};
-use crate::api::endpoints::Endpoints;
-use crate::auth::Permission;
-use crate::database::{Change, NewEvent};
-use crate::error::{Error, Result, invalid};
-use crate::input::{Input, RawBody};
-use crate::state::ApiState;
-use crate::store;
 
 /// How long a lease lasts without renewal.
 const LEASE_TTL: Duration = Duration::from_secs(15);
@@ -165,12 +161,12 @@ async fn write(
     } else {
         let certificate = &input.certificate;
         if !certificate.cert.is_empty() {
-            route::check_certificate(&certificate.cert, &certificate.key)?;
+            routes::check_certificate(&certificate.cert, &certificate.key)?;
         }
         store::managed_certificate::record_order(change.sql(), &domain, certificate, &input.notes.unwrap_or_default())
             .await?
     };
-    managed_certificate::emit(&mut change, &record.certificate);
+    managed_certificates::emit(&mut change, &record.certificate);
     change.commit().await?;
     Ok(Json(record))
 }
@@ -184,7 +180,7 @@ async fn delete(State(api): State<ApiState>, Path(domain): Path<String>, paramet
         return Err(superseded());
     }
     if let Some(record) = store::managed_certificate::delete(change.sql(), &domain).await? {
-        managed_certificate::emit(&mut change, &record.certificate);
+        managed_certificates::emit(&mut change, &record.certificate);
     }
     change.commit().await
 }

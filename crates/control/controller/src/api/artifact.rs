@@ -1,26 +1,19 @@
 //! Artifacts.
 
-mod access;
 mod manifest;
 mod unused;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::auth::{Caller, Permission};
+use flynn_core::{ApiState, artifacts};
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::{ArtifactUuid, NewEvent, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::EventType;
 use flynn_types::image::Artifact;
 use uuid::Uuid;
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Caller, Permission};
-use crate::database::NewEvent;
-use crate::error::{Result, invalid};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store::{self, ArtifactUuid};
-
-pub(super) use access::{IMAGE_LAYERS, SLUG_LAYERS, check_usable, is_layer_id};
-pub(super) use unused::unused_files;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -43,7 +36,7 @@ async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Artifact>>> {
 }
 
 async fn read(State(api): State<ApiState>, caller: Caller, Path(id): Path<String>) -> Result<Json<Artifact>> {
-    Ok(Json(access::read(&mut *api.sql().await?, &caller, ArtifactUuid::parse(&id)?).await?))
+    Ok(Json(artifacts::read(&mut *api.sql().await?, &caller, ArtifactUuid::parse(&id)?).await?))
 }
 
 async fn check_upload(State(api): State<ApiState>, caller: Caller) -> Result<()> {
@@ -57,7 +50,7 @@ async fn create(
 ) -> Result<Json<Artifact>> {
     if !caller.is_admin() {
         caller.require_on_some_app(&mut *api.sql().await?, Action::Deploy).await?;
-        access::confine(&mut artifact)?;
+        artifacts::confine(&mut artifact)?;
     }
     if artifact.size < 0 {
         return Err(invalid("size", "must be greater than zero"));

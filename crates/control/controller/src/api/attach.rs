@@ -6,6 +6,9 @@ use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Buf as _, BytesMut};
+use flynn_core::ApiState;
+use flynn_core::auth::Revocation;
+use flynn_core::jobs::Connection;
 use flynn_host_client::{AttachReceiver, AttachSender};
 use flynn_types::host::attach::{Frame, PROTOCOL};
 use flynn_types::host::resumable;
@@ -14,14 +17,8 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tracing::debug;
 
-use crate::auth::Revocation;
-use crate::state::ApiState;
-
 /// How long a client may take to read the last frames and to disconnect.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A connection to a job on its host.
-pub(super) type Connection = (AttachSender, AttachReceiver);
 
 /// Returns a 101 response, and relays between client and job until either side disconnects.
 pub(super) fn upgrade_and_relay(

@@ -4,8 +4,14 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::hosts::{self, Host, host_error};
+use flynn_core::{ApiState, domain};
 use flynn_database::tasks::{Start, Task};
+use flynn_endpoints::{Endpoints, Input};
 use flynn_http::ClientError;
+use flynn_store as store;
+use flynn_store::{Change, Error, NewEvent, ReleaseUuid, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
 use flynn_types::host::{HostStats, metadata};
@@ -13,16 +19,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::debug;
-
-use super::job::host_error;
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Permission};
-use crate::database::{Change, NewEvent};
-use crate::error::{Error, Result, invalid};
-use crate::hosts::{self, Host};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store::{self, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -42,7 +38,7 @@ pub(super) fn endpoints() -> Endpoints {
 }
 
 async fn encryption_key_id(State(api): State<ApiState>) -> Result<Json<Option<String>>> {
-    Ok(Json(crate::database::reencrypt::completed_key_id(&mut *api.sql().await?).await?))
+    Ok(Json(store::reencrypt::completed_key_id(&mut *api.sql().await?).await?))
 }
 
 /// Enqueues the migration for the worker.
@@ -58,7 +54,7 @@ async fn migrate_domain(
     if input.domain.is_empty() || input.domain == *current {
         return Err(invalid("domain", "must be another domain"));
     }
-    if !is_domain(&input.domain) {
+    if !domain::is_domain(&input.domain) {
         return Err(invalid("domain", "must be a name in DNS, in ASCII and lower case"));
     }
     let mut change = api.change().await?;
@@ -71,15 +67,6 @@ async fn migrate_domain(
     Task::DomainMigration(Box::new(args)).enqueue(change.sql(), Start::Now).await?;
     change.commit().await?;
     Ok(Json(stored))
-}
-
-/// Whether `text` is a DNS name that can have subdomains and certificates.
-pub(crate) fn is_domain(text: &str) -> bool {
-    let is_label = |label: &str| {
-        let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        (1..=63).contains(&label.len()) && label.chars().all(fits) && !label.starts_with('-') && !label.ends_with('-')
-    };
-    text.len() <= 253 && text.split('.').all(is_label)
 }
 
 /// Returns the router's default certificate, or `None` before the router is deployed.

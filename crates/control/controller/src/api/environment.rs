@@ -2,16 +2,14 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::app_data::AppData;
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::{ApiState, audit};
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::{Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::overview::{EnvFile, Variable};
-
-use crate::api::endpoints::Endpoints;
-use crate::app_data::AppData;
-use crate::audit;
-use crate::auth::{Authorized, Permission};
-use crate::error::{Error, Result, invalid};
-use crate::input::Input;
-use crate::state::ApiState;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -26,7 +24,7 @@ async fn reveal(
     Path((_, name)): Path<(String, String)>,
 ) -> Result<Json<Variable>> {
     let mut sql = api.sql().await?;
-    let release = super::release::current_of(&mut sql, &app).await?.unwrap_or_default();
+    let release = store::release::current_of(&mut sql, &app).await?.unwrap_or_default();
     let value = AppData::of(&mut sql, &app).await?.add_to(release).env.remove(&name).ok_or(Error::NotFound)?;
     drop(sql);
 

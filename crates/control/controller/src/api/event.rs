@@ -6,20 +6,16 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
+use flynn_core::auth::secrets::{self, Clearance};
+use flynn_core::auth::{Caller, Component, Permission};
+use flynn_core::{ApiState, events};
+use flynn_endpoints::Endpoints;
+use flynn_store as store;
+use flynn_store::event::{Bounds, Filter};
+use flynn_store::{Error, Result, invalid};
 use flynn_types::access::{Action, WithAuthor};
-use flynn_types::controller::Event;
-use flynn_types::controller::EventType;
+use flynn_types::controller::{Event, EventType};
 use futures_util::TryStreamExt as _;
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::Component;
-use crate::auth::secrets::{self, Clearance};
-use crate::auth::{Caller, Permission};
-use crate::error::{Error, Result, invalid};
-use crate::events::{self, Filter};
-use crate::state::ApiState;
-use crate::store::event::Bounds;
-use crate::store::{self};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()

@@ -2,18 +2,14 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::releases::of_app;
+use flynn_core::{ApiState, history};
+use flynn_endpoints::{Endpoints, History, Input, Page, QueryInput};
+use flynn_store as store;
+use flynn_store::{HasUuid, Result};
 use flynn_types::access::Action;
 use flynn_types::controller::HistoryEntry;
-
-use super::release::of_app;
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Permission};
-use crate::error::Result;
-use crate::history;
-use crate::input::{History, Input};
-use crate::input::{Page, QueryInput};
-use crate::state::ApiState;
-use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()

@@ -1,35 +1,25 @@
 //! Jobs.
 
-mod container;
 mod log_lines;
+mod lookup;
 mod reattach;
 mod run;
 mod running;
 mod terminal;
 mod transfer;
 
-pub(super) use run::run_for_output;
-pub(crate) use run::{JobPlan, run_attached};
-
 use axum::Json;
 use axum::extract::{Path, State};
-use flynn_http::ClientError;
+use flynn_core::auth::{Authorized, Caller, Permission};
+use flynn_core::hosts::host_error;
+use flynn_core::{ApiState, hosts};
+use flynn_endpoints::{Endpoints, Input, Page, QueryInput};
+use flynn_store as store;
+use flynn_store::{AppUuid, Error, HasUuid, JobUuid, NewEvent, ReleaseUuid, Result, invalid};
 use flynn_types::access::Action;
-use flynn_types::controller::{App, EventType, Job, JobState, NewJob};
+use flynn_types::controller::{EventType, Job, JobState, NewJob};
 use flynn_types::error::ApiError;
-use flynn_types::host::metadata;
 use uuid::Uuid;
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Caller, Permission};
-use crate::database::NewEvent;
-use crate::error::{Error, Result, invalid};
-use crate::hosts::Host;
-use crate::input::Input;
-use crate::input::{Page, QueryInput};
-use crate::state::ApiState;
-use crate::store::{AppUuid, HasUuid as _, JobUuid, ReleaseUuid};
-use crate::{hosts, store};
 
 /// Characters of a reason that count for deduplicating events: a database index cannot hold long strings.
 const MAX_REASON_LEN: usize = 200;
@@ -86,25 +76,12 @@ async fn list(
     Ok(Json(page.of(jobs, |job| job.uuid.clone())?))
 }
 
-/// Finds a job of this app by its UUID or by its `<host>-<uuid>` id, or by a name such as `web.1`.
-async fn find(api: &ApiState, app: &App, job: &str) -> Result<Job> {
-    let mut sql = api.sql().await?;
-
-    if let Some((kind, number)) = job.rsplit_once('.').filter(|(_, number)| number.parse::<u32>().is_ok()) {
-        return store::job::named(&mut sql, app.uuid()?, kind, number).await?.ok_or(Error::NotFound);
-    }
-    let id =
-        JobUuid::parse(job).or_else(|err| job.split_once('-').map_or(Err(err), |(_, uuid)| JobUuid::parse(uuid)))?;
-    let found = store::job::find(&mut sql, id).await?;
-    found.filter(|job| job.app_id == app.id).ok_or(Error::NotFound)
-}
-
 async fn read(
     State(api): State<ApiState>,
     Authorized(app): Authorized,
     Path((_, job)): Path<(String, String)>,
 ) -> Result<Json<Job>> {
-    Ok(Json(find(&api, &app, &job).await?))
+    Ok(Json(lookup::find(&api, &app, &job).await?))
 }
 
 /// Records a job's state for the scheduler. The ids come from the body; those in the path are ignored.
@@ -162,33 +139,16 @@ async fn kill(
     Authorized(app): Authorized,
     Path((_, id)): Path<(String, String)>,
 ) -> Result<()> {
-    let (host, id) = match find(&api, &app, &id).await {
+    let (host, id) = match lookup::find(&api, &app, &id).await {
         Ok(job) if job.host_id.is_empty() => {
             return Err(invalid("", "cannot kill a job which has not been placed on a host"));
         }
         Ok(job) => (hosts::find(&api, &job.host_id).await?, job.id),
         // The job may not be recorded yet: it has just started, or the scheduler is down.
-        Err(Error::NotFound) if api.discoverd.is_some() => {
-            (host_of(&api, &app, &id).await?.ok_or(Error::NotFound)?, id)
+        Err(Error::NotFound) if api.mode.is_cluster() => {
+            (lookup::host_of(&api, &app, &id).await?.ok_or(Error::NotFound)?, id)
         }
         Err(err) => return Err(err),
     };
     host.client.stop_job(&id).await.map_err(host_error)
-}
-
-/// Returns the host in a job's id, or `None` if it is not registered. Fails unless it has this job of the app.
-async fn host_of(api: &ApiState, app: &App, id: &str) -> Result<Option<Host>> {
-    let (host, _) = id.split_once('-').ok_or(Error::NotFound)?;
-    let Some(host) = hosts::all(api).await?.into_iter().find(|found| found.id == host) else { return Ok(None) };
-    let job = host.client.job(id).await.map_err(host_error)?.job;
-    if job.meta(metadata::APP) == app.id { Ok(Some(host)) } else { Err(Error::NotFound) }
-}
-
-/// Converts the error of a host request. The host's own API errors pass unchanged.
-pub(crate) fn host_error(error: ClientError) -> Error {
-    match error {
-        ClientError::Status { error, .. } => error.into(),
-        error if error.is_retryable() => ApiError::unavailable(format!("the host does not answer: {error}")).into(),
-        error => ApiError::internal(format!("invalid response from the host: {error}")).into(),
-    }
 }

@@ -7,25 +7,17 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
+use flynn_core::auth::Permission;
+use flynn_core::{ApiState, managed_certificates, routes};
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::event::{Filter, StoredEvent};
+use flynn_store::{Change, Error, Result, invalid};
 use flynn_types::acme::{ManagedCertificate, ManagedCertificateStatus};
 use flynn_types::controller::EventType;
-use flynn_types::router::{Certificate, Route, RouteKind};
-use sqlx::PgConnection;
-use uuid::Uuid;
+use flynn_types::router::RouteKind;
 
-use super::route;
 use super::watch::{self, Watchable};
-use crate::api::endpoints::Endpoints;
-use crate::auth::Permission;
-use crate::database::{Change, NewEvent};
-use crate::error::{Error, Result, invalid};
-use crate::events::{Filter, StoredEvent};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store;
-
-const DISABLED: &str =
-    "ACME/Let's Encrypt is not enabled. Run 'flynn-host acme configure' and 'flynn-host acme enable' first.";
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -99,11 +91,11 @@ async fn update(
     (input.cert, input.key) = (input.cert.trim().to_owned(), input.key.trim().to_owned());
     let issued = input.status == ManagedCertificateStatus::Issued && !input.cert.is_empty() && !input.key.is_empty();
     if issued {
-        route::check_certificate(&input.cert, &input.key)?;
+        routes::check_certificate(&input.cert, &input.key)?;
     }
     let mut change = api.change().await?;
     let stored = store::managed_certificate::update(change.sql(), store::parse_uuid(&id)?, &input).await?;
-    emit(&mut change, &stored);
+    managed_certificates::emit(&mut change, &stored);
     if issued {
         emit_route_event(&mut change, &stored).await?;
     }
@@ -111,60 +103,14 @@ async fn update(
     Ok(Json(stored))
 }
 
-/// Emits a change event without the private key. Clients that need the key fetch it.
-pub(super) fn emit(change: &mut Change, certificate: &ManagedCertificate) {
-    let redacted = certificate.clone().without_key();
-    change.emit(NewEvent::new(EventType::ManagedCertificate, &certificate.id, &redacted));
-}
-
 /// Emits an event for the route of a changed certificate, if the route still exists.
 async fn emit_route_event(change: &mut Change, certificate: &ManagedCertificate) -> Result<()> {
     match store::route::get(change.sql(), RouteKind::Http, store::parse_uuid(&certificate.route_id)?).await {
         Ok(route) => {
-            change.emit(route::event(EventType::Route, &route));
+            change.emit(routes::event(EventType::Route, &route));
             Ok(())
         }
         Err(Error::NotFound) => Ok(()),
         Err(err) => Err(err),
     }
-}
-
-/// Returns a domain in the form that the table stores.
-fn domain_of(name: &str) -> String {
-    name.trim_end_matches('.').to_ascii_lowercase()
-}
-
-/// Gives a route the managed certificate of a domain. The route's own certificate stays as a fallback.
-pub(super) async fn attach(change: &mut Change, route_id: Uuid, domain: &str) -> Result<()> {
-    if !store::acme::config(change.sql()).await?.object.enabled {
-        return Err(invalid("", DISABLED));
-    }
-    store::route::set_managed_domain(change.sql(), route_id, Some(domain)).await?;
-    let certificate = store::managed_certificate::attach(change.sql(), route_id, &domain_of(domain)).await?;
-    emit(change, &certificate);
-    Ok(())
-}
-
-/// Returns the managed certificate that a route presents, if any.
-pub(super) async fn presented(sql: &mut PgConnection, route: &Route) -> Result<Option<Certificate>> {
-    let mut one = [Route { certificate: None, ..route.clone() }];
-    present(sql, &mut one).await?;
-    let [route] = one;
-    Ok(route.certificate)
-}
-
-/// Fills in the managed certificates that routes present, for clients. Routers already know them.
-pub(super) async fn present(sql: &mut PgConnection, routes: &mut [Route]) -> Result<()> {
-    let domains = routes.iter().map(|route| domain_of(&route.managed_certificate_domain));
-    let domains: Vec<String> = domains.filter(|domain| !domain.is_empty()).collect();
-    if domains.is_empty() {
-        return Ok(());
-    }
-    let presented = store::managed_certificate::presented(sql, &domains).await?;
-    for route in routes {
-        if let Some(certificate) = presented.get(&domain_of(&route.managed_certificate_domain)) {
-            route.certificate = Some(certificate.clone());
-        }
-    }
-    Ok(())
 }

@@ -1,27 +1,23 @@
 //! The network policy. It is stored in discoverd, where hosts read it even while the database is down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Method;
-use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
+use flynn_core::auth::{Authorized, Caller, Permission};
+use flynn_core::{ApiState, hosts, network};
+use flynn_endpoints::Endpoints;
+use flynn_store as store;
+use flynn_store::{Result, forbidden, invalid};
 use flynn_types::access::Action;
 use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::ApiError;
 use flynn_types::host::metadata;
-use flynn_types::network::{Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS, SERVICE};
+use flynn_types::network::{Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS};
 use ipnet::Ipv4Net;
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Caller, Permission};
-use crate::error::forbidden;
-use crate::error::{Error, Result, invalid};
-use crate::state::ApiState;
-use crate::{hosts, store};
 
 /// The jobs of a host that does not respond count as unknown addresses.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,35 +64,13 @@ pub(super) fn endpoints() -> Endpoints {
         )
 }
 
-fn discoverd(api: &ApiState) -> Result<&Discoverd> {
-    Ok(api.discoverd.as_ref().ok_or_else(|| ApiError::unavailable("there is no network policy without discoverd"))?)
-}
-
-fn unavailable(err: DiscoverdError) -> Error {
-    ApiError::unavailable(format!("cannot ask discoverd for the network policy: {err}")).into()
-}
-
-pub(crate) async fn policy(api: &ApiState) -> Result<NetworkPolicy> {
-    let stored = discoverd(api)?.document(SERVICE).read().await.map_err(unavailable)?;
-    Ok(stored.map(|revision| revision.value).unwrap_or_default())
-}
-
 async fn read(State(api): State<ApiState>, caller: Caller) -> Result<Json<NetworkPolicy>> {
-    let mut policy = policy(&api).await?;
+    let mut policy = network::policy(&api).await?;
     if !caller.is_admin() {
         let links = caller.filter(&mut *api.sql().await?, Vec::from_iter(policy.links), |(app, _)| vec![app]).await?;
         policy.links = links.into_iter().collect();
     }
     Ok(Json(policy))
-}
-
-async fn change(api: &ApiState, edit: impl Fn(&mut NetworkPolicy)) -> Result<()> {
-    let edited = |stored: Option<NetworkPolicy>| {
-        let mut policy = stored.unwrap_or_default();
-        edit(&mut policy);
-        Some(policy)
-    };
-    discoverd(api)?.document(SERVICE).update(edited).await.map(drop).map_err(unavailable)
 }
 
 /// `PUT` adds the item, and `DELETE` removes it.
@@ -106,7 +80,7 @@ fn toggle(set: &mut BTreeSet<String>, method: &Method, item: &str) {
 }
 
 async fn isolation(State(api): State<ApiState>, method: Method) -> Result<()> {
-    change(&api, |policy| policy.isolated = method == Method::PUT).await
+    network::change(&api, |policy| policy.isolated = method == Method::PUT).await
 }
 
 async fn link(
@@ -120,7 +94,7 @@ async fn link(
     let target = store::access::find(&mut sql, &target).await?;
     caller.require_on(&mut sql, if method == Method::PUT { Action::Deploy } else { Action::Read }, &target).await?;
     drop(sql);
-    change(&api, |policy| {
+    network::change(&api, |policy| {
         toggle(policy.links.entry(app.id.clone()).or_default(), &method, &target.app.id);
         policy.links.retain(|_, targets| !targets.is_empty());
     })
@@ -130,18 +104,18 @@ async fn link(
 async fn public_service(State(api): State<ApiState>, method: Method, Path(service): Path<String>) -> Result<()> {
     validate_service_name(&service)
         .map_err(|_| invalid("service", "must have only lower case letters, digits and dashes"))?;
-    change(&api, |policy| toggle(&mut policy.public_services, &method, &service)).await
+    network::change(&api, |policy| toggle(&mut policy.public_services, &method, &service)).await
 }
 
 async fn allowed_network(State(api): State<ApiState>, method: Method, Path(text): Path<String>) -> Result<()> {
     let network = text.parse::<Ipv4Net>().ok().or_else(|| text.parse::<Ipv4Addr>().ok().map(Into::into));
     let network =
         network.ok_or_else(|| invalid("network", "must be an IPv4 address, or a network such as 10.1.0.0/16"))?;
-    change(&api, |policy| toggle(&mut policy.allowed_networks, &method, &network.trunc().to_string())).await
+    network::change(&api, |policy| toggle(&mut policy.allowed_networks, &method, &network.trunc().to_string())).await
 }
 
 async fn connections(State(api): State<ApiState>) -> Result<Json<BTreeSet<Connection>>> {
-    let policy = policy(&api).await?;
+    let policy = network::policy(&api).await?;
     let mut cluster = Addresses::of_services(&api, &policy).await?;
     let mut connections = Vec::new();
     for host in hosts::all(&api).await? {
@@ -177,7 +151,7 @@ async fn check_fetch(
         IpAddr::V4(ip) if !ip.is_loopback() && !ip.is_unspecified() => ip,
         _ => return Err(forbidden(&format!("no job can reach {address}"))),
     };
-    let policy = policy(&api).await?;
+    let policy = network::policy(&api).await?;
     if !policy.isolated || is_reachable(&api, &policy, app.id, SocketAddrV4::new(ip, address.port())).await? {
         return Ok(());
     }
@@ -217,7 +191,7 @@ impl Addresses {
         let mut cluster = Self::default();
         let databases = store::instance::directory(&mut *api.sql().await?).await?;
         for service in policy.open_services().chain(databases.instances.keys().map(String::as_str)) {
-            let instances = discoverd(api)?.instances(service).await.unwrap_or_default();
+            let instances = network::discoverd(api)?.instances(service).await.unwrap_or_default();
             cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
         }
         Ok(cluster)

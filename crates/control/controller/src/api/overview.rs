@@ -1,22 +1,21 @@
 //! Condensed views: the health of apps, an app's timeline, and the cluster's report.
 
-use axum::Json;
+use std::sync::Arc;
+
 use axum::extract::State;
+use axum::{Extension, Json};
+use flynn_core::ApiState;
+use flynn_core::auth::{Authorized, Caller, Permission};
+use flynn_endpoints::{Endpoints, Page, QueryInput};
+use flynn_monitoring::RecentRequests;
+use flynn_store as store;
+use flynn_store::access::OwnedApp;
+use flynn_store::{Error, HasUuid, Result};
 use flynn_types::access::Action;
 use flynn_types::controller::{HistoryEntry, ReleaseStatus};
 use flynn_types::overview::{AppSummary, TimelineEntry, TimelineKind};
 use flynn_types::report::ClusterReport;
 use flynn_types::source::{Build, BuildState};
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Caller, Permission};
-use crate::error::{Error, Result};
-use crate::input::Page;
-use crate::input::QueryInput;
-use crate::state::ApiState;
-use crate::store;
-use crate::store::HasUuid as _;
-use crate::store::access::OwnedApp;
 
 const DEFAULT_ENTRIES: u16 = 50;
 const MAX_ENTRIES: u16 = 1000;
@@ -38,22 +37,33 @@ pub(super) fn endpoints() -> Endpoints {
 
 async fn list(
     State(api): State<ApiState>,
+    Extension(cache): Extension<Arc<RecentRequests>>,
     caller: Caller,
     QueryInput(page): QueryInput<Page>,
 ) -> Result<Json<Vec<AppSummary>>> {
     let apps = caller.apps(&mut *api.sql().await?, Action::Read).await?;
-    Ok(Json(summarize(&api, &caller, page.of(apps, |owned| owned.app.id.clone())?).await?))
+    Ok(Json(summarize(&api, &cache, &caller, page.of(apps, |owned| owned.app.id.clone())?).await?))
 }
 
-async fn read(State(api): State<ApiState>, caller: Caller, Authorized(app): Authorized) -> Result<Json<AppSummary>> {
+async fn read(
+    State(api): State<ApiState>,
+    Extension(cache): Extension<Arc<RecentRequests>>,
+    caller: Caller,
+    Authorized(app): Authorized,
+) -> Result<Json<AppSummary>> {
     let owned = store::access::get(&mut *api.sql().await?, app.uuid()?).await?;
-    Ok(Json(summarize(&api, &caller, vec![owned]).await?.pop().ok_or(Error::NotFound)?))
+    Ok(Json(summarize(&api, &cache, &caller, vec![owned]).await?.pop().ok_or(Error::NotFound)?))
 }
 
-async fn summarize(api: &ApiState, caller: &Caller, apps: Vec<OwnedApp>) -> Result<Vec<AppSummary>> {
+async fn summarize(
+    api: &ApiState,
+    cache: &Arc<RecentRequests>,
+    caller: &Caller,
+    apps: Vec<OwnedApp>,
+) -> Result<Vec<AppSummary>> {
     let ids: Vec<_> = apps.iter().map(|owned| owned.id).collect();
     let reading = async { store::health::summaries(&mut *api.sql().await?, &ids).await };
-    let (stored, requests) = tokio::join!(reading, crate::metrics::recent_requests(api));
+    let (stored, requests) = tokio::join!(reading, flynn_monitoring::recent_requests(api, cache));
     let mut stored = stored?;
 
     let summaries = apps.iter().map(|owned| AppSummary {
@@ -123,5 +133,5 @@ fn build_entry(build: Build) -> Option<TimelineEntry> {
 }
 
 async fn report(State(api): State<ApiState>) -> Result<Json<ClusterReport>> {
-    Ok(Json(crate::notify::cluster_report(&api).await?))
+    Ok(Json(flynn_notifications::cluster_report(&api).await?))
 }

@@ -3,19 +3,17 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use chrono::Utc;
+use flynn_core::ApiState;
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::schedule_times::Times;
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::{AppUuid, Change, HasUuid, Result, invalid};
 use flynn_types::access::Action;
-use flynn_types::controller::App;
-use flynn_types::controller::{Schedule, ScheduledRun};
+use flynn_types::controller::{App, Schedule, ScheduledRun};
 use flynn_types::error::ApiError;
 
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Permission};
-use crate::cron::{self, Times};
-use crate::database::Change;
-use crate::error::{Result, invalid};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store::{self, AppUuid, HasUuid as _};
+use crate::cron;
 
 const MAX_SCHEDULES_PER_APP: usize = 100;
 
@@ -69,7 +67,7 @@ async fn create(
     store::schedule::insert(change.sql(), app_id, &created).await?;
     change.commit().await?;
 
-    api.schedules_changed.notify_one();
+    api.wakeups.schedules.wake();
     Ok(Json(created))
 }
 
@@ -96,7 +94,7 @@ async fn trigger(
     let run = cron::create_run(&mut change, app_id, &schedule, Utc::now()).await?;
     change.commit().await?;
 
-    api.schedules_changed.notify_one();
+    api.wakeups.schedules.wake();
     Ok(Json(run))
 }
 

@@ -7,18 +7,16 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
+use flynn_core::ApiState;
+use flynn_core::auth::Permission;
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::event::{Filter, StoredEvent};
+use flynn_store::{NewEvent, Result, invalid};
 use flynn_types::controller::{EventType, Sink};
 use uuid::Uuid;
 
 use super::watch::{self, Watchable};
-use crate::api::endpoints::Endpoints;
-use crate::auth::Permission;
-use crate::database::NewEvent;
-use crate::error::{Result, invalid};
-use crate::events::{Filter, StoredEvent};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()

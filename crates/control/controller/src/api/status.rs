@@ -1,23 +1,24 @@
 //! Health checks and the cluster's CA certificate.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::State;
+use axum::Extension;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use flynn_core::ApiState;
+use flynn_core::auth::{Caller, Permission};
+use flynn_endpoints::Endpoints;
+use flynn_store::Error;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared as SharedFuture};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sqlx::PgPool;
 
-use crate::api::endpoints::Endpoints;
-use crate::auth::Permission;
-use crate::error::Error;
-use crate::state::ApiState;
-
 /// Where load balancers and monitoring ask without a key.
-pub(super) const PUBLIC_STATUS: &str = "/status";
+pub(crate) const PUBLIC_STATUS: &str = "/status";
 
 /// How long the result of a public health check is cached.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,6 +28,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/.well-known/status", Permission::AnyCaller, "Health", status)
+        .parameter::<bool>("tasks", "Adds the background tasks of this process, for administrators")
         .get(PUBLIC_STATUS, Permission::Public, "Health, without a key", public_status)
         .get("/ca-cert", Permission::Public, "The cluster's CA certificate", ca_cert)
 }
@@ -63,13 +65,20 @@ async fn is_database_reachable(pool: &PgPool) -> bool {
     ping.await.inspect_err(|err| tracing::warn!(%err, "the database does not answer")).is_ok()
 }
 
-async fn status(State(api): State<ApiState>) -> Response {
+async fn status(State(api): State<ApiState>, caller: Caller, RawQuery(query): RawQuery) -> Response {
     let healthy = is_database_reachable(&api.pool).await;
-    health(healthy, json!({ "status": status_name(healthy), "version": api.config.version }))
+    let mut data = json!({ "status": status_name(healthy), "version": api.config.version });
+
+    // The errors of tasks may name the apps of any team.
+    let asks_for_tasks = query.unwrap_or_default().split('&').any(|pair| pair == "tasks=true");
+    if asks_for_tasks && caller.is_admin() {
+        data["detail"] = json!({ "tasks": api.task_results.list() });
+    }
+    health(healthy, data)
 }
 
-async fn public_status(State(api): State<ApiState>) -> Response {
-    let healthy = api.health_check.is_healthy(&api.pool).await;
+async fn public_status(State(api): State<ApiState>, Extension(check): Extension<Arc<HealthCheck>>) -> Response {
+    let healthy = check.is_healthy(&api.pool).await;
     health(healthy, json!({ "status": status_name(healthy) }))
 }
 

@@ -1,7 +1,6 @@
 //! Volumes.
 
 mod mounts;
-mod saved;
 mod snapshots;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,20 +10,17 @@ use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::{ApiState, volumes};
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::event::{Filter, StoredEvent};
+use flynn_store::{Error, HasUuid as _, Result, invalid};
 use flynn_types::access::Action;
-use flynn_types::controller::{App, DETACHED, EventType, Volume, VolumeState};
+use flynn_types::controller::{DETACHED, EventType, Volume};
 use flynn_types::error::ApiError;
-use sqlx::PgConnection;
 
 use super::watch::{self, Watchable};
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Permission};
-use crate::database::{Change, NewEvent};
-use crate::error::{Error, Result, invalid};
-use crate::events::{Filter, StoredEvent};
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -48,7 +44,6 @@ pub(super) fn endpoints() -> Endpoints {
             attach,
         )
         .merge(mounts::endpoints())
-        .merge(saved::endpoints())
         .merge(snapshots::endpoints())
 }
 
@@ -105,13 +100,9 @@ async fn record(
     let id = id.parse().map_err(|_| invalid("id", "must be a UUID"))?;
     let mut change = api.change().await?;
     let stored = store::volume::upsert(change.sql(), id, &input).await?;
-    change.emit(event(&stored));
+    change.emit(volumes::event(&stored));
     change.commit().await?;
     Ok(Json(stored))
-}
-
-fn event(volume: &Volume) -> NewEvent {
-    NewEvent::new(EventType::Volume, &volume.id, volume).app_str(&volume.app_id)
 }
 
 async fn list_of_app(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Volume>>> {
@@ -136,32 +127,9 @@ async fn decommission(
 ) -> Result<Json<Volume>> {
     let mut change = api.change().await?;
     let stored = store::volume::decommission(change.sql(), store::parse_uuid(&id)?, app.uuid()?).await?;
-    change.emit(event(&stored));
+    change.emit(volumes::event(&stored));
     change.commit().await?;
     Ok(Json(stored))
-}
-
-/// Numbers the volumes of an earlier version. A controller does this before it serves.
-pub(crate) async fn adopt_volumes(mut change: Change) -> Result<()> {
-    for volume in store::volume::adopt(change.sql()).await? {
-        change.emit(event(&volume));
-    }
-    change.commit().await
-}
-
-/// Returns the volumes of an app that still have their data. Those of system apps are the platform's to manage.
-pub(super) async fn managed(sql: &mut PgConnection, app: &App) -> Result<Vec<Volume>> {
-    if app.is_system() {
-        return Err(invalid("", format!("the platform manages the volumes of the system app {}", app.name)));
-    }
-    let mut volumes = store::volume::of_app(sql, app.uuid()?).await?;
-    volumes.retain(|volume| volume.state != VolumeState::Destroyed && !volume.delete_on_stop);
-    Ok(volumes)
-}
-
-fn find<'a>(volumes: &'a [Volume], id: &str) -> Result<&'a Volume> {
-    let found = volumes.iter().find(|volume| volume.id == id);
-    found.ok_or_else(|| ApiError::object_not_found(format!("the app has no volume {id}")).into())
 }
 
 /// The scheduler restarts the job on this volume. The volume that the job had is detached, and keeps its data.
@@ -174,8 +142,8 @@ async fn attach(
     let number = number.ok_or_else(|| invalid("number", "must be the number of a job, from 1"))?;
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
-    let volumes = managed(change.sql(), &app).await?;
-    let volume = find(&volumes, &id)?;
+    let volumes = volumes::managed(change.sql(), &app).await?;
+    let volume = volumes::find(&volumes, &id)?;
     if volume.decommissioned_at.is_some() {
         return Err(invalid("", format!("volume {id} is decommissioned: take a snapshot of it, and restore that")));
     }
@@ -185,11 +153,11 @@ async fn attach(
 
     // In this order, the scheduler never sees the job without a volume.
     let attached = store::volume::set_number(change.sql(), &id, number).await?;
-    change.emit(event(&attached));
+    change.emit(volumes::event(&attached));
     for other in volumes.iter().filter(|other| other.id != id && other.owner() == attached.owner()) {
         if other.path == attached.path {
             let detached = store::volume::set_number(change.sql(), &other.id, DETACHED).await?;
-            change.emit(event(&detached));
+            change.emit(volumes::event(&detached));
         } else if other.host_id != attached.host_id {
             let text =
                 format!("the job's volume for {} is on {}: restore a snapshot instead", other.path, other.host_id);

@@ -5,12 +5,11 @@ use std::pin::Pin;
 
 use axum::response::Response;
 use chrono::{DateTime, Utc};
+use flynn_core::{ApiState, events};
+use flynn_store::event::{Filter, StoredEvent};
+use flynn_store::{Error, Result};
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
-
-use crate::error::{Error, Result};
-use crate::events::{self, Filter, StoredEvent};
-use crate::state::ApiState;
 
 /// A kind of object that clients can watch.
 pub(super) trait Watchable: Send + 'static {

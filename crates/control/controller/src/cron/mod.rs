@@ -4,54 +4,48 @@
 //! **Invariant:** a run starts at most one job, because the job's id, which names its host, is stored before that host is asked.
 
 mod runs;
-mod times;
 
 use std::time::Duration;
 
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::{DateTime, Utc};
+use flynn_background::{Outcome, Task};
+use flynn_core::ApiState;
+use flynn_core::schedule_times::Times;
+use flynn_store as store;
+use flynn_store::schedule::KEPT_RUNS;
+use flynn_store::{AppUuid, Change, Result};
 use flynn_types::controller::{RunState, Schedule, ScheduledRun};
-use flynn_types::error::with_causes;
 use futures_util::StreamExt as _;
-use tracing::debug;
 
-use crate::database::Change;
-use crate::error::Result;
-use crate::state::ApiState;
-use crate::store::schedule::KEPT_RUNS;
-use crate::store::{self, AppUuid};
-pub(crate) use times::Times;
+use runs::MAX_DELAY;
 
-/// A run that cannot start within this time is reported as missed.
-const MAX_DELAY: TimeDelta = TimeDelta::minutes(5);
+/// The end of a run shows up this soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Covers the schedules that another controller has stored.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(20);
 const MAX_CONCURRENT_RUNS: usize = 10;
 
-/// Runs until it is cancelled.
-pub(crate) async fn run(api: ApiState) {
-    // The controller that reads a backup has no hosts.
-    while api.discoverd.is_some() {
-        let delay = step(&api).await.unwrap_or_else(|err| {
-            debug!(err = with_causes(&err), "cannot look at the schedules");
-            POLL_INTERVAL
-        });
-        let _ =
-            tokio::time::timeout(delay.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL), api.schedules_changed.notified()).await;
-    }
+pub(crate) fn task(api: &ApiState) -> Task {
+    Task::new("schedules", MAX_POLL_INTERVAL, api.clone(), pass)
+        .retry_after(POLL_INTERVAL)
+        .woken_by(&api.wakeups.schedules)
 }
 
-/// Does what is due, and returns the time until more is.
-async fn step(api: &ApiState) -> Result<Duration> {
-    let delay = store::schedule::time_until_due(&mut *api.sql().await?).await?.unwrap_or(MAX_POLL_INTERVAL);
+/// Does what is due, and asks for the next pass when more is.
+async fn pass(api: ApiState) -> Result<Outcome> {
+    let Some(delay) = store::schedule::time_until_due(&mut *api.sql().await?).await? else { return Ok(Outcome::Done) };
     if !delay.is_zero() {
-        return Ok(delay);
+        return Ok(Outcome::RunAgainIn(delay.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL)));
     }
 
     while fire_one(api.change().await?).await? {}
+
+    // One broken host must not hold up the other runs, so errors are looked at last.
     let active = store::schedule::claim_active_runs(&mut *api.sql().await?).await?;
-    futures_util::stream::iter(active).for_each_concurrent(MAX_CONCURRENT_RUNS, |run| runs::advance(api, run)).await;
-    Ok(POLL_INTERVAL)
+    let steps = futures_util::stream::iter(active).map(|run| runs::advance(&api, run));
+    let results: Vec<_> = steps.buffer_unordered(MAX_CONCURRENT_RUNS).collect().await;
+    results.into_iter().collect::<Result<()>>()?;
+    Ok(Outcome::RunAgainIn(POLL_INTERVAL))
 }
 
 /// Turns the times of one schedule that have come into runs. Returns whether there was such a schedule.

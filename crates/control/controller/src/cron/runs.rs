@@ -3,21 +3,23 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use chrono::TimeDelta;
+use flynn_core::ApiState;
+use flynn_core::hosts::{self, host_error};
+use flynn_core::jobs::JobPlan;
 use flynn_host_client::Client as HostClient;
+use flynn_store as store;
+use flynn_store::schedule::ActiveRun;
+use flynn_store::{Error, Result};
 use flynn_types::controller::{RunState, ScheduledRun};
-use flynn_types::error::with_causes;
+use flynn_types::error::{ApiError, with_causes};
 use flynn_types::host::attach::{FLAG_LOGS, FLAG_STDERR, FLAG_STDOUT, Frame};
 use flynn_types::host::{ActiveJob, AttachRequest};
 use tokio::time::timeout;
-use tracing::debug;
 use uuid::Uuid;
 
-use super::MAX_DELAY;
-use crate::api::{JobPlan, host_error};
-use crate::error::{Error, Result};
-use crate::state::ApiState;
-use crate::store::schedule::ActiveRun;
-use crate::{hosts, store};
+/// A run that cannot start within this time is reported as missed.
+pub(super) const MAX_DELAY: TimeDelta = TimeDelta::minutes(5);
 
 /// The process type whose limits the jobs get.
 const PROCESS_TYPE: &str = "cron";
@@ -26,18 +28,23 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_OUTPUT_BYTES: usize = 64 << 10;
 
-pub(super) async fn advance(api: &ApiState, mut active: ActiveRun) {
-    let problem = match timeout(STEP_TIMEOUT, step(api, &mut active)).await {
-        Ok(Ok(())) => return,
-        Ok(Err(Error::Api(err))) if !err.retry && active.run.job_id.is_empty() => err.message,
-        Ok(Err(err)) if active.silence > MAX_DELAY => with_causes(&err),
-        Err(_) if active.silence > MAX_DELAY => "its host does not answer".to_owned(),
-        _ => return,
+/// Takes the run one step further. Fails if the next pass has to try that step again.
+pub(super) async fn advance(api: &ApiState, mut active: ActiveRun) -> Result<()> {
+    let err = match timeout(STEP_TIMEOUT, step(api, &mut active)).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(err)) => err,
+        Err(_) => ApiError::unavailable("its host does not answer").into(),
     };
-    let failed = ScheduledRun { state: RunState::Failed, reason: problem, ..active.run.clone() };
-    if let Err(err) = save(api, &mut active, failed).await {
-        debug!(err = with_causes(&err), "cannot record a failed run");
+
+    // Once a host is chosen, the job may be running there, so only a long silence ends the run.
+    let is_refused = matches!(&err, Error::Api(err) if !err.retry) && active.run.job_id.is_empty();
+    if !is_refused && active.silence <= MAX_DELAY {
+        let text = format!("run {} of a schedule is delayed: {}", active.run.id, with_causes(&err));
+        return Err(ApiError::unavailable(text).into());
     }
+
+    let failed = ScheduledRun { state: RunState::Failed, reason: with_causes(&err), ..active.run.clone() };
+    save(api, &mut active, failed).await.map(drop)
 }
 
 async fn step(api: &ApiState, active: &mut ActiveRun) -> Result<()> {
@@ -76,7 +83,7 @@ async fn choose_host(api: &ApiState, active: &ActiveRun) -> Result<String> {
             return Ok(host.id);
         }
     }
-    Err(flynn_types::error::ApiError::unavailable("no host answers").into())
+    Err(ApiError::unavailable("no host answers").into())
 }
 
 async fn ended(host: &HostClient, job: &ActiveJob, run: ScheduledRun) -> ScheduledRun {

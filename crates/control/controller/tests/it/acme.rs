@@ -1,14 +1,12 @@
 //! Automatic certificates: the API that clients know, and what routers share.
 
+use flynn_test_controller::Controller;
 use flynn_types::acme::{
-    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, ManagedCertificate, ManagedCertificateStatus,
-    WithExternalAccount,
+    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, ManagedCertificateStatus, WithExternalAccount,
 };
 use flynn_types::controller::{Event, EventType};
 use flynn_types::router::Route;
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, Response};
 
 const ROUTES: &str = "/apps/shop/routes";
 
@@ -29,20 +27,6 @@ async fn enabled() -> Controller {
     let config = json!({ "enabled": true, "contact_email": "a@b.c", "terms_of_service_agreed": true });
     controller.put("/acme/config", &config).await.json::<AcmeConfig>();
     controller
-}
-
-impl Controller {
-    async fn acquire_lease(&self, holder: &str) -> Response {
-        self.put("/acme/lease", &json!({ "holder": holder })).await
-    }
-
-    async fn records(&self, after: i64) -> AcmeRecords {
-        self.get(&format!("/acme/records?after={after}")).await.json()
-    }
-
-    async fn fetch_route(&self, route: &Route) -> Route {
-        self.get(&format!("{ROUTES}/http/{}", route.id)).await.json()
-    }
 }
 
 fn cert(route: &Route) -> Option<&str> {
@@ -134,9 +118,9 @@ async fn writes_of_a_former_lease_holder_are_refused() {
     let write = async |term: i64, body: Value| controller.put(&format!("/acme/records/a.org?term={term}"), &body).await;
     let failed = json!({ "certificate": { "status": "failed", "last_error": "no" }, "notes": { "failure": 1 } });
     write(0, failed.clone()).await.error(409, superseded);
-    let first: AcmeLease = controller.acquire_lease(&one).await.json();
-    controller.acquire_lease(&two).await.error(409, superseded);
-    assert_eq!(controller.acquire_lease(&one).await.json::<AcmeLease>(), first, "the holder keeps its term");
+    let first: AcmeLease = controller.acquire_acme_lease(&one).await.json();
+    controller.acquire_acme_lease(&two).await.error(409, superseded);
+    assert_eq!(controller.acquire_acme_lease(&one).await.json::<AcmeLease>(), first, "the holder keeps its term");
     let record: AcmeRecord = write(first.term, failed.clone()).await.json();
     assert_eq!((&*record.certificate.last_error, &record.notes), ("no", &Some(json!({ "failure": 1 }))));
     let account = format!("/acme/account?term={}", first.term);
@@ -144,9 +128,9 @@ async fn writes_of_a_former_lease_holder_are_refused() {
     // The lease expires, or its holder releases it.
     let mut sql = controller.database.connect().await;
     sqlx::query("UPDATE acme_lease SET expires_at = now()").execute(&mut sql).await.unwrap();
-    assert_eq!(controller.acquire_lease(&one).await.json::<AcmeLease>(), first, "no other router took the lease");
+    assert_eq!(controller.acquire_acme_lease(&one).await.json::<AcmeLease>(), first, "no other router took the lease");
     sqlx::query("UPDATE acme_lease SET expires_at = now()").execute(&mut sql).await.unwrap();
-    let second: AcmeLease = controller.acquire_lease(&two).await.json();
+    let second: AcmeLease = controller.acquire_acme_lease(&two).await.json();
     assert!(second.term > first.term);
     write(first.term, failed.clone()).await.error(409, superseded);
     write(first.term, json!({ "challenge": { "token": "t" } })).await.error(409, superseded);
@@ -156,29 +140,29 @@ async fn writes_of_a_former_lease_holder_are_refused() {
     let stored: AcmeAccount = controller.get(&format!("/acme/account?term={}", second.term)).await.json();
     assert_eq!((&*stored.key, &*stored.directory, &*stored.url), ("K", "d", "u"));
     controller.delete(&format!("/acme/lease/{one}")).await.empty();
-    controller.acquire_lease(&one).await.error(409, superseded);
+    controller.acquire_acme_lease(&one).await.error(409, superseded);
     controller.delete(&format!("/acme/lease/{two}")).await.empty();
     write(second.term, failed).await.error(409, superseded);
-    controller.acquire_lease(&one).await.json::<AcmeLease>();
+    controller.acquire_acme_lease(&one).await.json::<AcmeLease>();
 }
 
 #[tokio::test]
 async fn routers_receive_each_change_once() {
     let controller = enabled().await;
-    let empty = controller.records(0).await;
+    let empty = controller.acme_records(0).await;
     assert!(empty.restart && !empty.more && empty.records.is_empty() && empty.config.enabled);
     let route: Route = controller.post(ROUTES, &automatic("a.org")).await.json();
-    let all = controller.records(0).await;
+    let all = controller.acme_records(0).await;
     assert_eq!((all.records.len(), &*all.records[0].certificate.domain), (1, "a.org"));
-    assert!(controller.records(all.revision).await.records.is_empty());
-    let term = controller.acquire_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
+    assert!(controller.acme_records(all.revision).await.records.is_empty());
+    let term = controller.acquire_acme_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
     let path = format!("/acme/records/a.org?term={term}");
     // Each change emits an event, also for the configuration. Routers then fetch the records.
     let mut changes = controller.stream::<Event>("/events?object_types=managed_certificate,acme_config").await;
     let challenge = json!({ "challenge": { "token": "t" } });
     let written: AcmeRecord = controller.put(&path, &challenge).await.json();
     assert_eq!(changes.next().await.object_type, Some(EventType::ManagedCertificate));
-    let page = controller.records(all.revision).await;
+    let page = controller.acme_records(all.revision).await;
     let config =
         json!({ "enabled": true, "contact_email": "b@b.c", "terms_of_service_agreed": true, "account_key": "K" });
     controller.put("/acme/config", &config).await.json::<AcmeConfig>();
@@ -192,15 +176,15 @@ async fn routers_receive_each_change_once() {
     assert_eq!((ended.challenge, ended.certificate.status), (None, ManagedCertificateStatus::Pending));
     // A domain stays while a route uses it. Afterwards it is reported as deleted.
     controller.delete(&path).await.empty();
-    assert!(controller.records(ended.revision).await.records.is_empty());
+    assert!(controller.acme_records(ended.revision).await.records.is_empty());
     controller.delete(&format!("{ROUTES}/http/{}", route.id)).await.empty();
     controller.delete(&path).await.empty();
-    let deleted = controller.records(ended.revision).await;
+    let deleted = controller.acme_records(ended.revision).await;
     assert!(deleted.records.len() == 1 && deleted.records[0].deleted);
-    assert!(controller.records(0).await.records.is_empty());
+    assert!(controller.acme_records(0).await.records.is_empty());
     controller.put(&path, &challenge).await.not_found();
     // After a restore, the client's revision can be newer than the database's.
-    let restarted = controller.records(deleted.revision + 5).await;
+    let restarted = controller.acme_records(deleted.revision + 5).await;
     assert!(restarted.restart && restarted.records.is_empty());
 }
 
@@ -215,7 +199,7 @@ async fn only_the_lease_holder_gets_the_external_account_key() {
     configure("one", "no key!").await.error(400, "eab_hmac_key must be base64url");
     let payload = configure("one", "c2VjcmV0").await.text();
     assert!(payload.contains(r#""eab_kid":"one""#) && !payload.contains("c2VjcmV0"), "{payload}");
-    let term = controller.acquire_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
+    let term = controller.acquire_acme_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
     let account = async || {
         let account =
             controller.get(&format!("/acme/account?term={term}")).await.json::<WithExternalAccount<AcmeAccount>>();

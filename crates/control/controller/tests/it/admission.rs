@@ -1,10 +1,9 @@
 use axum::http::{Method, StatusCode, header};
 use flynn_controller::TokenKey;
+use flynn_test_controller::{Controller, KEY, authorization};
 use flynn_test_support::tokens::Authority;
 use flynn_types::controller::App;
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, KEY, authorization};
 
 #[tokio::test]
 async fn credentials_come_before_everything_else() {
@@ -112,7 +111,7 @@ async fn malformed_requests_are_refused_or_redirected() {
     assert_eq!(controller.delete("/apps").await.text(), "404 page not found\n");
 }
 
-async fn post_to(controller: &Controller, path: &str) -> crate::fixture::Response {
+async fn post_to(controller: &Controller, path: &str) -> flynn_test_controller::Response {
     controller.post(path, &json!({})).await
 }
 

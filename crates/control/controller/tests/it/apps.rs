@@ -1,8 +1,7 @@
 use axum::http::Method;
+use flynn_test_controller::{Controller, data};
 use flynn_types::controller::App;
 use serde_json::json;
-
-use crate::fixture::{Controller, data};
 
 #[tokio::test]
 async fn a_new_app_gets_defaults() {

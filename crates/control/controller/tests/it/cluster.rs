@@ -1,8 +1,7 @@
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, authorization, data};
 use flynn_types::controller::{ClusterBackup, DomainMigration, Sink, Volume};
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, KEY, authorization, data};
 
 const VOLUME: &str = "22222222-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 

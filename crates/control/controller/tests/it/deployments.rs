@@ -1,7 +1,6 @@
+use flynn_test_controller::{Controller, data};
 use flynn_types::controller::{App, Deployment, DeploymentStatus, Release};
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, data};
 
 async fn release(controller: &Controller, app: &App, artifacts: &[String]) -> Release {
     let release = json!({ "app_id": app.id, "artifacts": artifacts, "processes": { "web": {} } });

@@ -4,9 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use flynn_controller::Discovery;
+use flynn_controller::{Discovery, Mode};
 use flynn_discoverd::{Admission, Config, Discoverd};
 use flynn_keyring::Keyring;
+use flynn_test_controller::Controller;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::ApiError;
 use flynn_types::secret::Secret;
@@ -14,8 +15,6 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection};
 use tokio::net::TcpListener;
-
-use crate::fixture::Controller;
 
 /// Stands for the daemon, which needs a network of its own.
 #[derive(Debug, Default)]
@@ -66,7 +65,7 @@ async fn stored_secrets_are_encrypted_once_the_cluster_has_a_key() {
         SELECT app_id, jsonb_build_object('OLD', $1::text) FROM app, generate_series(1, 450)";
     sqlx::query(releases).bind(&restored).execute(&mut *sql).await.unwrap();
     let discovery = Discovery { client, instance: Instance::new("http", "127.0.0.1:1", Default::default()) };
-    let controller = Controller::start_in(database, Some(discovery), |_| {}).await;
+    let controller = Controller::start_in(database, Mode::Cluster(discovery), |_| {}).await;
 
     let app = controller.app("shop").await;
     let processes = json!({"web": {"args": ["x"], "env": {"B": "SECRET of web"}}});

@@ -1,9 +1,8 @@
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, authorization, data};
 use flynn_types::controller::{Event, EventType};
 use serde_json::{Value, json};
 use sqlx::Executor as _;
-
-use crate::fixture::{Controller, KEY, authorization, data};
 
 #[tokio::test]
 async fn lists_are_filtered() {

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::http::{Method, StatusCode};
+use flynn_controller::Mode;
+use flynn_test_controller::{Controller, Response};
 use flynn_test_postgres::{Database, DedicatedServer, Limits};
 use flynn_types::controller::{App, Event};
 use flynn_types::error::ApiError;
@@ -16,12 +18,11 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::fixture::{Controller, Response};
-
 async fn controller(options: PgConnectOptions) -> Controller {
-    let controller =
-        Controller::start_in(Database::at(options), None, |config| config.request_timeout = Duration::from_secs(15))
-            .await;
+    let controller = Controller::start_in(Database::at(options), Mode::Standalone, |config| {
+        config.request_timeout = Duration::from_secs(15)
+    })
+    .await;
     controller.app("first").await;
     controller
 }

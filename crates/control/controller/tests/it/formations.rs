@@ -1,9 +1,8 @@
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, authorization, data};
 use flynn_types::controller::{App, ExpandedFormation, Formation, Release, ScaleRequest, ScaleRequestState};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, Executor as _};
-
-use crate::fixture::{Controller, KEY, authorization, data};
 
 async fn app_with_release(controller: &Controller) -> (App, Release) {
     let app = controller.app("shop").await;

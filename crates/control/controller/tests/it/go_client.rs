@@ -1,10 +1,9 @@
 //! Requests as Go Flynn's client sends them.
 
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, Response, authorization, data};
 use flynn_types::controller::{App, Formation, Release};
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, KEY, Response, authorization, data};
 
 async fn get(controller: &Controller, path: &str) -> Response {
     let authorization = authorization(KEY);

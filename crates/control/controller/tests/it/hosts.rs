@@ -9,9 +9,10 @@ use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{post, put};
-use flynn_controller::Discovery;
+use flynn_controller::{Discovery, Mode};
 use flynn_discoverd::{Config, Discoverd};
 use flynn_discoverd_client::Client as DiscoverdClient;
+use flynn_test_controller::Controller;
 use flynn_types::controller::Job;
 use flynn_types::discoverd::{Instance, ServiceConfig};
 use flynn_types::host::attach::{Frame, PROTOCOL};
@@ -21,8 +22,6 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-
-use crate::fixture::Controller;
 
 /// A discoverd of one node.
 struct Cluster {
@@ -48,7 +47,7 @@ impl Cluster {
     async fn controller(&self) -> Controller {
         let instance = Instance::new("http", "127.0.0.1:9", BTreeMap::from([("AUTH_KEY".into(), "one".into())]));
         let discovery = Discovery { client: self.client.clone(), instance };
-        Controller::start_in(Controller::database().await, Some(discovery), |_| {}).await
+        Controller::start_in(Controller::database().await, Mode::Cluster(discovery), |_| {}).await
     }
 
     /// Waits until the instances of a service are as they should be.

@@ -4,12 +4,9 @@
 use std::collections::BTreeMap;
 
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, Response, authorization, manifest, provider};
 use flynn_types::controller::{Deployment, Volume};
 use serde_json::{Map, Value, json};
-use tokio::net::TcpListener;
-use tokio_util::task::AbortOnDropHandle;
-
-use crate::fixture::{Controller, KEY, Response, authorization, manifest};
 
 /// The expected response to a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,15 +96,6 @@ fn variants(schema: &Value, path: &str) -> Vec<(Value, Expectation, String)> {
         all.push((json!({ "a\0b": {} }), Expectation::Refused, path.to_owned()));
     }
     all
-}
-
-/// Starts a provider that accepts every request.
-pub(crate) async fn provider() -> (String, AbortOnDropHandle<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let make = || async { axum::Json(json!({ "id": uuid::Uuid::new_v4(), "env": {} })) };
-    let serving = axum::serve(listener, axum::Router::new().fallback(make));
-    (url, AbortOnDropHandle::new(tokio::spawn(async move { serving.await.unwrap() })))
 }
 
 /// Returns a path and a valid body for each endpoint that takes a body.

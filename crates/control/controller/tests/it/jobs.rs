@@ -1,7 +1,6 @@
+use flynn_test_controller::{Controller, data};
 use flynn_types::controller::{Job, JobState};
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, data};
 
 const JOB: &str = "11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 const VOLUME: &str = "22222222-0d4b-4b7c-8d0f-3c1b7e0a1d11";

@@ -1,12 +1,11 @@
-use flynn_controller::{MigrateError, migrate};
+use flynn_controller::{MigrateError, Mode, migrate};
+use flynn_test_controller::Controller;
 use flynn_test_postgres::Database;
 use flynn_types::acme::{AcmeConfig, ManagedCertificate};
 use flynn_types::router::Route;
 use sqlx::{Executor as _, raw_sql};
 
-use crate::fixture::Controller;
-
-const BASELINE: &str = include_str!("../../migrations/0049_baseline.sql");
+const BASELINE: &str = include_str!("../../../store/migrations/0049_baseline.sql");
 
 async fn ids(database: &Database) -> Vec<i64> {
     let ids = sqlx::query_scalar("SELECT id FROM schema_migrations ORDER BY id");
@@ -71,7 +70,7 @@ async fn databases_of_the_go_implementation_and_its_fork_are_taken_over() {
         let (first, second) = tokio::join!(migrate(&mut one), migrate(&mut two));
         assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
         assert_eq!(ids(&database).await.last(), Some(&1080));
-        let controller = Controller::start_in(database, None, |_| {}).await;
+        let controller = Controller::start_in(database, Mode::Standalone, |_| {}).await;
         let app: flynn_types::controller::App = controller.get("/apps/old").await.json();
         assert_eq!((app.meta["a"].as_str(), app.deploy_timeout), ("b", 30));
         let route: Route = controller.get(&format!("/apps/old/routes/http/{http}")).await.json();
@@ -87,7 +86,7 @@ async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     let database = restored(51).await;
     let mut sql = database.connect().await;
     // As that fork makes its tables.
-    raw_sql(include_str!("../../migrations/1000_managed_certificates.sql")).execute(&mut sql).await.unwrap();
+    raw_sql(include_str!("../../../store/migrations/1000_managed_certificates.sql")).execute(&mut sql).await.unwrap();
     let generated = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
     let cert = generated.cert.pem().trim().to_owned();
     let key = generated.signing_key.serialize_pem().trim().to_owned();
@@ -105,7 +104,7 @@ async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     );
     raw_sql(sqlx::AssertSqlSafe(fill)).execute(&mut sql).await.unwrap();
     migrate(&mut sql).await.unwrap();
-    let controller = Controller::start_in(database, None, |_| {}).await;
+    let controller = Controller::start_in(database, Mode::Standalone, |_| {}).await;
     let config: AcmeConfig = controller.get("/acme/config").await.json();
     assert_eq!((config.enabled, config.has_account_key, &*config.directory_url), (true, true, "https://ca/dir"));
     let managed: Vec<ManagedCertificate> = controller.get("/managed-certificates").await.json();
@@ -156,8 +155,8 @@ async fn processes_that_start_at_once_on_an_empty_database_wait_for_each_other()
         assert_eq!(ids(&database).await.len(), 67);
     }
     let database = Database::empty().await;
-    let one = Controller::start_in(database.clone(), None, |_| {}).await;
-    let two = Controller::start_in(database, None, |_| {}).await;
+    let one = Controller::start_in(database.clone(), Mode::Standalone, |_| {}).await;
+    let two = Controller::start_in(database, Mode::Standalone, |_| {}).await;
     one.app("shop").await;
     two.get("/apps/shop").await.json::<flynn_types::controller::App>();
 }

@@ -1,10 +1,9 @@
 //! Names that no job, route or address can ever have are refused when they are given, and not when a job does not start.
 
+use flynn_test_controller::Controller;
 use flynn_types::controller::{App, Release};
 use flynn_types::router::Route;
 use serde_json::{Value, json};
-
-use crate::fixture::Controller;
 
 #[tokio::test]
 async fn a_release_that_cannot_run_is_refused_with_the_field_and_the_reason() {

@@ -1,10 +1,9 @@
 use axum::http::StatusCode;
+use flynn_test_controller::{Controller, data, manifest};
 use flynn_types::controller::{App, AppRelease, Release, ReleaseDeletionEvent};
 use flynn_types::image::Artifact;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512_256};
-
-use crate::fixture::{Controller, data, manifest};
 
 /// A server of one file.
 async fn file_server(content: String) -> String {

@@ -2,10 +2,9 @@ use std::sync::{Arc, Mutex};
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use flynn_test_controller::Controller;
 use flynn_types::controller::{EventType, Provider, Resource};
 use serde_json::{Value, json};
-
-use crate::fixture::Controller;
 
 /// The requests that a provider received, oldest first.
 type RequestLog = Arc<Mutex<Vec<String>>>;

@@ -1,10 +1,9 @@
 use axum::http::Method;
+use flynn_test_controller::{Controller, KEY, authorization, data};
 use flynn_types::controller::{App, Event, EventType};
 use flynn_types::error::ErrorCode;
 use flynn_types::router::Route;
 use serde_json::{Value, json};
-
-use crate::fixture::{Controller, KEY, Response, authorization, data};
 
 /// A certificate and its key.
 fn pair() -> (String, String) {
@@ -24,12 +23,6 @@ async fn controller() -> (Controller, App) {
 
 fn http(domain: &str, path: &str) -> Value {
     json!({ "type": "http", "service": "shop-web", "domain": domain, "path": path })
-}
-
-impl Controller {
-    async fn route(&self, route: &Value) -> Response {
-        self.post("/apps/shop/routes", route).await
-    }
 }
 
 fn path(route: &Route) -> String {

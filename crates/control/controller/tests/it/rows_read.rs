@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use flynn_controller::Mode;
+use flynn_test_controller::Controller;
 use flynn_types::controller::{App, Release};
 use serde_json::{Value, json};
-
-use crate::fixture::Controller;
 
 /// Fewer than any table has for the other apps.
 const MAX_ROWS_PER_TABLE: i64 = 1000;
@@ -27,7 +27,7 @@ const OTHER_APPS: &str = "
 async fn commands_about_one_app_read_no_rows_of_the_others() {
     let database = Controller::database().await;
     sqlx::raw_sql(OTHER_APPS).execute(&mut database.connect().await).await.unwrap();
-    let controller = Controller::start_in(database, None, |_| {}).await;
+    let controller = Controller::start_in(database, Mode::Standalone, |_| {}).await;
     let app = controller.app("shop").await;
 
     // Background tasks read whole tables now and then, but not in every round.

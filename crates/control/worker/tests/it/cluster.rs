@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use flynn_controller::Mode;
 use flynn_controller_client::{Client as ControllerClient, FeedEvent};
 use flynn_discoverd_client::Client as Discovery;
 use flynn_http::{Client, ClientError};
@@ -87,8 +88,8 @@ impl Cluster {
         change(&mut config);
         let registration =
             discovery.clone().map(|client| flynn_controller::Discovery { client, instance: instance(&url) });
-        let serving =
-            flynn_controller::serve(config, database.options(), listener, registration, CancellationToken::new());
+        let mode = registration.map_or(Mode::Standalone, Mode::Cluster);
+        let serving = flynn_controller::serve(config, database.options(), listener, mode, CancellationToken::new());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("serve") }));
         let http = Client::new(&url).with_basic_auth(KEY).with_connect_retry_timeout(Duration::from_secs(5));
         let deleted = Arc::default();

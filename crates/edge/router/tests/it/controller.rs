@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use flynn_controller::{Config, Discovery, serve};
+use flynn_controller::{Config, Discovery, Mode, serve};
 use flynn_discoverd::Discoverd;
 use flynn_router::source::Change;
 use flynn_router::source::controller::{Endpoint, RouteCache, follow, locate};
@@ -49,8 +49,9 @@ impl Controller {
         let shutdown = CancellationToken::new();
         let meta = BTreeMap::from([("AUTH_KEY".to_owned(), KEY.to_owned())]);
         let instance = Instance::new("http", &address.to_string(), meta);
-        let discovery = discovery.map(|client| Discovery { client: client.clone(), instance });
-        let serving = serve(Config::new(KEY), database.options(), listener, discovery, shutdown.clone());
+        let mode =
+            discovery.map_or(Mode::Standalone, |client| Mode::Cluster(Discovery { client: client.clone(), instance }));
+        let serving = serve(Config::new(KEY), database.options(), listener, mode, shutdown.clone());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("it serves") }));
         Self { address, shutdown, serving }
     }

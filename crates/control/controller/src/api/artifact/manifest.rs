@@ -15,7 +15,7 @@ const MAX_SIZE: usize = 64 << 20;
 
 /// Why a manifest is rejected. The messages start like those of existing clusters.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ManifestError {
+pub(crate) enum ManifestError {
     #[error("verify: no hashes provided")]
     NoHashes,
     #[error("verify: data too short")]

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use axum::response::Response;
+use flynn_core::{ApiState, formations};
+use flynn_store as store;
+use flynn_store::event::{Filter, StoredEvent};
+use flynn_store::{AppUuid, ReleaseUuid, Result};
 use flynn_types::controller::{EventType, ExpandedFormation, ScaleRequest};
 
 use crate::api::watch::{self, Watchable};
-use crate::error::Result;
-use crate::events::{Filter, StoredEvent};
-use crate::state::ApiState;
-use crate::store::{self, AppUuid, ReleaseUuid};
 
 pub(super) fn stream(api: ApiState, since: Option<String>) -> Response {
     watch::stream::<Formations>(api, since)
@@ -27,7 +27,7 @@ impl Watchable for Formations {
     async fn initial(api: &ApiState, since: chrono::DateTime<chrono::Utc>) -> Result<VecDeque<Self::Object>> {
         let mut sql = api.sql().await?;
         let formations = store::formation::since(&mut sql, since).await?;
-        Ok(store::formation::expand(&mut sql, formations).await?.into())
+        Ok(formations::expand(&mut sql, formations).await?.into())
     }
 
     /// Returns the current formation, so that duplicate or late events are harmless.
@@ -38,6 +38,6 @@ impl Watchable for Formations {
         let release_id = ReleaseUuid::parse(&request.release_id)?;
         let found = store::formation::find(&mut sql, app_id, release_id).await?;
         let Some(found) = found else { return Ok(None) };
-        Ok(store::formation::expand(&mut sql, vec![found]).await?.pop())
+        Ok(formations::expand(&mut sql, vec![found]).await?.pop())
     }
 }

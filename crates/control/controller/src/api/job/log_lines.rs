@@ -1,11 +1,10 @@
 //! The lines that an app's log gets when one of its jobs changes its state.
 
+use flynn_store as store;
+use flynn_store::{ReleaseUuid, Result};
 use flynn_types::controller::{Job, JobState};
 use flynn_types::resource::{ResourceType, format_value};
 use sqlx::PgConnection;
-
-use crate::error::Result;
-use crate::store::{self, ReleaseUuid};
 
 pub(super) async fn of(sql: &mut PgConnection, job: &Job, before: Option<JobState>) -> Result<Option<String>> {
     // The user of a one-off job sees it start and end.

@@ -5,17 +5,18 @@ use std::time::Duration;
 use axum::extract::{Path, Request, State};
 use axum::http::header;
 use axum::response::Response;
+use flynn_core::ApiState;
+use flynn_core::auth::{Authorized, Revocation};
+use flynn_core::hosts::host_error;
 use flynn_host_client::AttachError;
+use flynn_store as store;
+use flynn_store::{Error, JobUuid, Result, invalid};
 use flynn_types::controller::{App, JobState};
 use flynn_types::error::ApiError;
 use flynn_types::host::{AttachRequest, resumable};
 
-use super::{host_error, host_of};
+use super::lookup::host_of;
 use crate::api::attach;
-use crate::auth::{Authorized, Revocation};
-use crate::error::{Error, Result, invalid};
-use crate::state::ApiState;
-use crate::store::{self, JobUuid};
 
 /// How long a host may take to find the job, which a restarted daemon has to recover first.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(10);

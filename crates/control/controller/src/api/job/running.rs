@@ -6,20 +6,19 @@ use axum::Json;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use flynn_core::auth::{Authorized, Caller, Permission, Revocation};
+use flynn_core::hosts::{self, Host, host_error};
+use flynn_core::{ApiState, audit, scheduler};
+use flynn_endpoints::Endpoints;
+use flynn_store as store;
+use flynn_store::{HasUuid as _, Result, forbidden, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{App, Job, JobState, JobUsage};
 use flynn_types::host::exec::PROTOCOL;
 use futures_util::StreamExt as _;
 use hyper_util::rt::TokioIo;
 
-use super::{find, host_error};
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Caller, Permission, Revocation};
-use crate::error::{Result, forbidden, invalid};
-use crate::hosts::{self, Host};
-use crate::scheduler;
-use crate::state::ApiState;
-use crate::store::{self, HasUuid as _};
+use super::lookup::find;
 
 /// The time over which the use of the CPU is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,7 +51,7 @@ async fn restart(
     if app.is_system() {
         return Err(invalid("", "the jobs of a system app restart in an order of their own: restart the whole app"));
     }
-    crate::audit::describe(format!("Restart {}", job.name().as_ref().unwrap_or(&job.kind)));
+    audit::describe(format!("Restart {}", job.name().as_ref().unwrap_or(&job.kind)));
     scheduler::restart(&api, &job.uuid).await
 }
 

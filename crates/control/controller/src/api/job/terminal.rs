@@ -3,7 +3,6 @@
 //! Binary messages carry the terminal's bytes. The client sends `{"columns":80,"rows":24}` as text when its size changes, and the
 //! last message to it is the text `{"exit_status":0}` or `{"error":"…"}`.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -12,7 +11,14 @@ use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::response::Response;
 use bytes::{Buf as _, BytesMut};
+use flynn_core::auth::{Authorized, Caller, Permission, Revocation};
+use flynn_core::hosts::{self, host_error};
+use flynn_core::jobs::{self, JobPlan, StopGuard};
+use flynn_core::{ApiState, audit};
+use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_http::Hijacked;
+use flynn_store as store;
+use flynn_store::{Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::App;
 use flynn_types::error::ApiError;
@@ -24,14 +30,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
-use super::run::StopGuard;
-use super::{JobPlan, host_error, running};
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Caller, Permission, Revocation};
-use crate::error::{Error, Result, invalid};
-use crate::input::QueryInput;
-use crate::state::ApiState;
-use crate::{audit, hosts, store};
+use super::running;
 
 const SHELL: [&str; 3] = ["sh", "-c", "exec $(command -v bash || echo sh)"];
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -59,10 +58,6 @@ struct Options {
 struct Size {
     columns: u16,
     rows: u16,
-}
-
-pub(super) fn env() -> BTreeMap<String, String> {
-    BTreeMap::from([("TERM".to_owned(), "xterm-256color".to_owned())])
 }
 
 async fn open(
@@ -120,7 +115,8 @@ async fn connect(
 
     let job = running::find_enterable(api, caller, app, job).await?;
     let release = store::release::get(&mut *api.sql().await?, store::ReleaseUuid::parse(&job.release_id)?).await?;
-    let request = ExecRequest { args: release.command(&words), env: env(), terminal: Some((rows, columns)) };
+    let request =
+        ExecRequest { args: release.command(&words), env: jobs::terminal_env(), terminal: Some((rows, columns)) };
     let mut shell = hosts::find(api, &job.host_id).await?.client.exec(&job.id).await.map_err(host_error)?;
     let sent = shell.write_all(format!("{}\n", json!(request)).as_bytes()).await;
     sent.map_err(|err| ApiError::unavailable(format!("cannot reach the job: {err}")))?;

@@ -1,14 +1,14 @@
 //! `flynn export` and `flynn import` move layers by running curl in a job of the blob store, which has that store's key.
 //! For a caller without rights to the blob store, the controller takes only the layer's address, and builds the job itself.
 
+use flynn_core::artifacts::{IMAGE_LAYERS, SLUG_LAYERS, is_layer_id};
+use flynn_core::audit;
+use flynn_core::auth::Caller;
+use flynn_store as store;
+use flynn_store::{Error, Result, forbidden};
 use flynn_types::access::Action;
 use flynn_types::controller::{App, NewJob};
 use sqlx::PgConnection;
-
-use crate::api::artifact::{IMAGE_LAYERS, SLUG_LAYERS, is_layer_id};
-use crate::auth::Caller;
-use crate::error::{Error, Result, forbidden};
-use crate::{audit, store};
 
 pub(super) const BLOBSTORE: &str = "blobstore";
 const CURL: [&str; 4] = ["curl", "--silent", "--show-error", "--fail"];

@@ -7,6 +7,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use chrono::DateTime;
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::{ApiState, hosts, routes};
+use flynn_endpoints::{Endpoints, Page, QueryInput};
+use flynn_store as store;
+use flynn_store::Result;
 use flynn_types::access::Action;
 use flynn_types::acme::{ManagedCertificate, ManagedCertificateStatus};
 use flynn_types::overview::{CertificateState, DnsState, DomainStatus};
@@ -14,14 +19,6 @@ use flynn_types::router::{Route, RouteKind};
 use flynn_types::time::GoTime;
 use futures_util::StreamExt as _;
 use tokio::time::Instant;
-
-use crate::api::endpoints::Endpoints;
-use crate::auth::{Authorized, Permission};
-use crate::error::Result;
-use crate::input::Page;
-use crate::input::QueryInput;
-use crate::state::ApiState;
-use crate::{hosts, store};
 
 /// For all domains together. The rest are reported as unknown.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +36,7 @@ async fn list(
     QueryInput(page): QueryInput<Page>,
 ) -> Result<Json<Vec<DomainStatus>>> {
     let mut sql = api.sql().await?;
-    let mut routes = store::route::list(&mut sql, Some(&super::parent_ref(&app))).await?;
+    let mut routes = store::route::list(&mut sql, Some(&routes::parent_ref(&app))).await?;
     let managed = store::managed_certificate::list(&mut sql).await?;
     drop(sql);
     routes.retain(|route| route.kind == RouteKind::Http);

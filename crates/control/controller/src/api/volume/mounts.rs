@@ -4,19 +4,15 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::hosts::{self, host_error};
+use flynn_core::{ApiState, volumes};
+use flynn_endpoints::{Endpoints, Input};
+use flynn_store as store;
+use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{VolumeMount, volume_meta};
 use flynn_types::error::ApiError;
-
-use crate::api::endpoints::Endpoints;
-use crate::api::job::host_error;
-use crate::api::release::current_of;
-use crate::auth::{Authorized, Permission};
-use crate::error::{Result, invalid};
-use crate::hosts;
-use crate::input::Input;
-use crate::state::ApiState;
-use crate::store::{self, HasUuid as _};
 
 /// A file system with a journal needs this much, and ext4 holds no larger file.
 const SIZES: std::ops::RangeInclusive<i64> = (16 << 20)..=(15 << 40);
@@ -54,8 +50,8 @@ async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Resul
 async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mount): Input<VolumeMount>) -> Result<()> {
     check(&mount)?;
     let mut sql = api.sql().await?;
-    let mut volumes = super::managed(&mut sql, &app).await?;
-    let release = current_of(&mut sql, &app).await?.unwrap_or_default();
+    let mut volumes = volumes::managed(&mut sql, &app).await?;
+    let release = store::release::current_of(&mut sql, &app).await?.unwrap_or_default();
     if release.processes.get(&mount.job_type).is_some_and(|process| process.omni) {
         return Err(invalid("job_type", "is an omni type, whose volumes are a part of its release"));
     }

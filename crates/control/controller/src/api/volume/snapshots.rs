@@ -2,23 +2,21 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::ApiState;
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::hosts::{self, host_error};
+use flynn_core::volumes::{event, find, managed};
+use flynn_endpoints::Endpoints;
 use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
+use flynn_store as store;
+use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{App, DETACHED, Volume, VolumeSnapshot, volume_meta};
 use flynn_types::error::ApiError;
 use flynn_types::host::{PullCoordinate, VolumeInfo};
 use flynn_types::roster::SNAPSHOT_OF;
 use uuid::Uuid;
-
-use super::{event, find, managed};
-use crate::api::endpoints::Endpoints;
-use crate::api::job::host_error;
-use crate::auth::{Authorized, Permission};
-use crate::error::{Result, invalid};
-use crate::hosts;
-use crate::state::ApiState;
-use crate::store::{self, HasUuid as _};
 
 /// For each volume. Snapshots do not count towards its size.
 const MAX_SNAPSHOTS: usize = 20;

@@ -1,0 +1,131 @@
+//! Creates volumes from backups.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use flynn_core::ApiState;
+use flynn_core::auth::{Authorized, Permission};
+use flynn_core::hosts::{self, Host, host_error};
+use flynn_core::volumes::{event, managed};
+use flynn_destination::streams::{self, Chunks};
+use flynn_endpoints::{Endpoints, QueryInput};
+use flynn_instances::Watched;
+use flynn_store as store;
+use flynn_store::{HasUuid, Result};
+use flynn_types::access::Action;
+use flynn_types::backup::SavedVolume;
+use flynn_types::controller::{App, DETACHED, Volume, VolumeState, volume_meta};
+use flynn_types::error::ApiError;
+use flynn_types::host::{VolumeInfo, VolumeType};
+
+use crate::{queries, source};
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .post(
+            "/apps/{app}/backups/{backup}/volumes/{id}/copy",
+            Permission::App(Action::Manage),
+            "Create a detached volume from a stored backup",
+            from_stored,
+        )
+        // The files may be devices, so only an administrator may send any.
+        .post("/saved-volumes/copy", Permission::Cluster, "Create a volume from a member of a backup", from_body)
+        .query::<SavedVolume>()
+}
+
+async fn from_stored(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, reference, id)): Path<(String, String, String)>,
+) -> Result<Json<Volume>> {
+    let (backup, place) = source::find(&api, &reference).await?;
+    let contents = queries::contents(&mut *api.sql().await?, &backup).await?;
+    let saved = contents.volumes.into_iter().find(|saved| saved.id == id && saved.app_id == app.id);
+    let saved =
+        saved.ok_or_else(|| ApiError::object_not_found(format!("the backup has no volume {id} of this app")))?;
+
+    let files = source::member_of(&api, &backup, &place, &saved.member()).await?;
+    api.run_to_completion(create(api.clone(), app, saved, DETACHED, files)).await.map(Json)
+}
+
+async fn from_body(
+    State(api): State<ApiState>,
+    QueryInput(saved): QueryInput<SavedVolume>,
+    body: Body,
+) -> Result<Json<Volume>> {
+    let app = store::app::get(&mut *api.sql().await?, &saved.app_id).await?;
+    // The app is stopped. A volume that has its number from the start cannot be overlooked when the app starts.
+    let is_taken = volumes_of_job(&api, &app, &saved).await?.iter().any(|volume| volume.path == saved.path);
+    let number = if is_taken { DETACHED } else { saved.number };
+    api.run_to_completion(create(api.clone(), app, saved, number, streams::from_body(body.into_data_stream())))
+        .await
+        .map(Json)
+}
+
+async fn volumes_of_job(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<Vec<Volume>> {
+    let mut volumes = managed(&mut *api.sql().await?, app).await?;
+    volumes.retain(|it| it.owner().is_some() && it.job_type == saved.job_type && it.number() == Some(saved.number));
+    Ok(volumes)
+}
+
+/// Prefers the host of the job's other volumes, then one that its tags allow, and spreads the jobs of an app.
+async fn choose_host(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<Host> {
+    let of_job = volumes_of_job(api, app, saved).await?;
+    let of_app = managed(&mut *api.sql().await?, app).await?;
+    let space = hosts::disk_space(api).await?;
+
+    let best = hosts::all(api).await?.into_iter().filter(|host| space.contains_key(&host.id)).max_by_key(|host| {
+        let mut tags = saved.host_tags.split(',').filter_map(|tag| tag.split_once('='));
+        let has_tags = tags.all(|(name, value)| host.tags.get(name).is_some_and(|own| own == value));
+        let has_sibling = of_app.iter().any(|it| it.host_id == host.id && it.owner().is_some());
+        (of_job.iter().any(|it| it.host_id == host.id), has_tags, !has_sibling, space[&host.id].free)
+    });
+    Ok(best.ok_or_else(|| ApiError::unavailable("no host answers"))?)
+}
+
+async fn create(api: ApiState, app: App, saved: SavedVolume, number: u32, files: Chunks) -> Result<Volume> {
+    let host = choose_host(&api, &app, &saved).await?;
+    let meta = [
+        (volume_meta::APP, app.id.clone()),
+        (volume_meta::RELEASE, app.release_id.clone()),
+        (volume_meta::TYPE, saved.job_type.clone()),
+        (volume_meta::PATH, saved.path.clone()),
+        (volume_meta::DELETE_ON_STOP, false.to_string()),
+        (volume_meta::NUMBER, number.to_string()),
+    ];
+    let mut meta = BTreeMap::from(meta.map(|(key, value)| (key.to_owned(), value)));
+    for (_, mount) in store::volume_mount::of_apps(&mut *api.sql().await?, &[app.uuid()?]).await? {
+        if mount.job_type == saved.job_type && mount.path == saved.path && mount.size_bytes > 0 {
+            meta.insert(volume_meta::SIZE.to_owned(), mount.size_bytes.to_string());
+        }
+    }
+
+    let info = VolumeInfo { kind: VolumeType::Data, meta, ..VolumeInfo::default() };
+    let info = host.client.create_volume("default", Some(&info)).await.map_err(host_error)?;
+    let (files, source) = Watched::of(streams::decompress(files));
+    if let Err(err) = source.explain(host.client.import_volume(&info.id, files).await.map_err(host_error)) {
+        // The host needs a moment to notice a broken upload.
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        let _ = host.client.destroy_volume(&info.id).await; // `flynn volume` lists it otherwise
+        return Err(err);
+    }
+
+    let record = Volume {
+        host_id: host.id,
+        kind: VolumeType::Data,
+        state: VolumeState::Created,
+        app_id: app.id,
+        release_id: app.release_id,
+        job_type: saved.job_type,
+        path: saved.path,
+        meta: info.meta,
+        ..Volume::default()
+    };
+    let mut change = api.change().await?;
+    let stored = store::volume::upsert(change.sql(), store::parse_uuid(&info.id)?, &record).await?;
+    change.emit(event(&stored));
+    change.commit().await?;
+    Ok(stored)
+}

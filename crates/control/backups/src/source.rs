@@ -1,0 +1,175 @@
+//! Gets the data of one database or volume: as it is, from a stored backup, or from the archived log.
+
+use std::io;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use flynn_backup::complete::PLATFORM;
+use flynn_core::{ApiState, resources};
+use flynn_destination::Bucket;
+use flynn_destination::streams::{self, Chunks};
+use flynn_instances::request_error;
+use flynn_instances::tenant::{self, PendingDump};
+use flynn_store as store;
+use flynn_store::{Result, invalid};
+use flynn_types::backup::{BackupState, LATEST, TimeRange};
+use flynn_types::controller::Resource;
+use flynn_types::database::DatabaseLimits;
+use flynn_types::engine::{PLATFORM_SERVER, ResourceOptions, TenantId};
+use flynn_types::error::ApiError;
+use futures_util::TryStreamExt as _;
+use sqlx::PgConnection;
+
+use crate::failure::failure;
+use crate::location::BackupLocation;
+use crate::log_archive::PIECE_INTERVAL;
+use crate::{archived_log, job, members, queries};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Returns the id and the place of a backup that was stored whole.
+pub(crate) async fn find(api: &ApiState, reference: &str) -> Result<(String, BackupLocation)> {
+    let records = queries::list(&mut *api.sql().await?).await?;
+    let found = records.into_iter().find(|record| match record.backup.state {
+        BackupState::Good => reference == LATEST || record.backup.id == reference,
+        BackupState::Proving | BackupState::Unproven => record.backup.id == reference,
+        _ => false,
+    });
+    let missing = if reference == LATEST {
+        "there is no good backup yet".to_owned()
+    } else {
+        format!("there is no backup {reference}")
+    };
+    Ok(found
+        .and_then(|record| Some((record.backup.id, record.place?)))
+        .ok_or_else(|| ApiError::object_not_found(missing))?)
+}
+
+/// Reads the backup up to this member.
+pub(crate) async fn member_of(api: &ApiState, id: &str, place: &BackupLocation, member: &str) -> Result<Chunks> {
+    let mut members = members::split(place.read(api, id).await?);
+    while let Some((name, bytes)) = members.recv().await.transpose()? {
+        if name == member {
+            return Ok(bytes);
+        }
+    }
+    Err(failure(format!("the backup {id} lacks {member}")))
+}
+
+/// Returns the dump that the options ask for, with the limits of the database.
+pub fn dump_of<'a>(api: &'a ApiState, original: &'a Resource, options: &'a ResourceOptions) -> PendingDump<'a> {
+    Box::pin(read_dump(api, original, options))
+}
+
+async fn read_dump(api: &ApiState, original: &Resource, options: &ResourceOptions) -> Result<(Chunks, DatabaseLimits)> {
+    if let Some(backup) = &options.backup {
+        return from_backup(api, original, backup).await;
+    }
+
+    let limits = async { Ok(tenant::client(api, original).await?.usage().await.map_err(request_error)?.own_limits) };
+    let limits: Result<DatabaseLimits> = limits.await;
+    match options.at {
+        // The original's server may be what was lost.
+        Some(time) => Ok((from_log(api, original, time.0.unwrap_or_default()).await?, limits.unwrap_or_default())),
+        None => Ok((
+            streams::from_body(tenant::client(api, original).await?.dump().await.map_err(request_error)?.bytes),
+            limits?,
+        )),
+    }
+}
+
+async fn from_backup(api: &ApiState, original: &Resource, reference: &str) -> Result<(Chunks, DatabaseLimits)> {
+    let (id, place) = find(api, reference).await?;
+    let contents = queries::contents(&mut *api.sql().await?, &id).await?;
+    let saved = contents.databases.into_iter().find(|saved| saved.resource == original.id);
+    let saved = saved.ok_or_else(|| {
+        invalid("", format!("the backup {id} is older than this resource: name the one that it has replaced"))
+    })?;
+
+    let dump = match saved.member() {
+        Some(member) => streams::unpacked(&member, member_of(api, &id, &place, &member).await?),
+        None => {
+            let ((user, database), all) = (names_of(original), member_of(api, &id, &place, PLATFORM).await?);
+            job::run_tool(api, PLATFORM_SERVER, &["scratch", "extract", user, database], &[], all).await?
+        }
+    };
+    Ok((dump, saved.limits))
+}
+
+/// Returns the user and the database, with which the ids of all our providers end.
+fn names_of(resource: &Resource) -> (&str, &str) {
+    resource.external_id.rsplit('/').next().and_then(|names| names.split_once(':')).unwrap_or_default()
+}
+
+/// Returns the app and the process type of a resource's server.
+fn server_of(resource: &Resource) -> (String, &'static str) {
+    match TenantId::parse(&resource.external_id) {
+        Some(id) => (id.instance.to_string(), id.instance.engine.process),
+        None => (PLATFORM_SERVER.to_owned(), PLATFORM_SERVER),
+    }
+}
+
+pub(crate) async fn restorable_times(sql: &mut PgConnection, resource: &Resource) -> Result<Vec<TimeRange>> {
+    if !resources::is_in_our_server(&store::resource::get_provider(sql, &resource.provider_id).await?, resource) {
+        return Ok(Vec::new());
+    }
+    archived_log::ranges(sql, &server_of(resource).0, resource.created_at.and_then(|time| time.0).unwrap_or_default())
+        .await
+}
+
+async fn from_log(api: &ApiState, original: &Resource, time: DateTime<Utc>) -> Result<Chunks> {
+    let (server, engine) = server_of(original);
+    if !["postgres", "mariadb"].contains(&engine) {
+        return Err(invalid("", "only PostgreSQL and MySQL can be restored to a time: restore a backup instead"));
+    }
+    let destination = queries::plan(&mut *api.sql().await?).await?.settings.destination;
+    let bucket = Bucket::open(
+        &destination.ok_or_else(|| invalid("", "logs are archived only once backups have a destination"))?,
+    )?;
+
+    wait_until_archived(api, original, time).await?;
+    let needed = archived_log::needed_for(&mut *api.sql().await?, &server, time).await?;
+    if needed.len() < 2 {
+        return Err(failure("that part of the log has just expired"));
+    }
+
+    // In the frames of `flynn_sirenia::log_archive`, which the pieces have already.
+    let input = streams::from_task(|output| async move {
+        for archived in needed {
+            let mut chunks = streams::decompress(bucket.read(&archived.object_name()).await?);
+            while let Some(chunk) = chunks.try_next().await? {
+                if archived.is_base {
+                    output.0.send(format!("- 0 {}\n", chunk.len()).into()).await.map_err(io::Error::other)?;
+                }
+                output.0.send(chunk).await.map_err(io::Error::other)?;
+            }
+        }
+        output.0.send("end 0 0\n".into()).await.map_err(io::Error::other)
+    });
+
+    let ((user, database), time) = (names_of(original), time.format("%F %T%.6f").to_string());
+    let env = [("TARGET_TIME", &*time), ("TENANT_USER", user), ("TENANT_DATABASE", database)];
+    job::run_tool(api, &server, &["scratch", "replay", engine], &env, input).await
+}
+
+/// A time of the last minute may still be on its way to the destination.
+async fn wait_until_archived(api: &ApiState, resource: &Resource, time: DateTime<Utc>) -> Result<()> {
+    api.wakeups.backups.wake();
+    loop {
+        let ranges = restorable_times(&mut *api.sql().await?, resource).await?;
+        if ranges.iter().any(|range| (range.from.0..=range.to.0).contains(&Some(time))) {
+            return Ok(());
+        }
+
+        let is_recent = (time - PIECE_INTERVAL..time + PIECE_INTERVAL * 3).contains(&Utc::now());
+        if !is_recent || ranges.last().is_some_and(|last| last.to.0 > Some(time)) {
+            let ranges: Vec<_> = ranges.iter().map(|range| format!("{} to {}", range.from, range.to)).collect();
+            let known = if ranges.is_empty() { "nothing yet".to_owned() } else { ranges.join(", ") };
+            return Err(invalid(
+                "",
+                format!("{} cannot be restored: the archive of this resource has {known}", time.format("%FT%TZ")),
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,59 @@
+//! The background tasks that a controller runs in each mode, and their last results.
+
+use std::time::Duration;
+
+use flynn_controller::Mode;
+use flynn_test_controller::{Company, Controller};
+use flynn_test_support::timeout::seconds;
+use serde_json::{Value, json};
+
+const PATH: &str = "/.well-known/status?tasks=true";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+async fn tasks(controller: &Controller) -> Vec<Value> {
+    let status: Value = controller.get(PATH).await.json();
+    status["data"]["detail"]["tasks"].as_array().expect("a list of tasks").clone()
+}
+
+#[tokio::test]
+async fn the_status_has_the_last_result_of_each_task() {
+    // The route of this site needs the app `controller`, which does not exist here.
+    let controller = Controller::start_with(|config| config.dashboard_domain = "login.example.com".into()).await;
+
+    let first_passes = async {
+        loop {
+            let tasks = tasks(&controller).await;
+            if !tasks.is_empty() && tasks.iter().all(|task| !task["finished_at"].is_null()) {
+                return tasks;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let tasks = tokio::time::timeout(seconds(60), first_passes).await.expect("each task makes a pass");
+
+    let results: Vec<_> = tasks.iter().map(|task| json!([task["name"], task["error"]])).collect();
+    let expected = [
+        json!(["builds", null]),
+        json!(["dashboard-route", "the cluster has no system app controller yet"]),
+        json!(["deletions", null]),
+        json!(["expiry", null]),
+    ];
+    assert_eq!(results, expected);
+}
+
+#[tokio::test]
+async fn the_controller_of_a_restore_runs_no_tasks() {
+    let controller = Controller::start_in(Controller::database().await, Mode::Restore, |_| {}).await;
+
+    controller.app("shop").await;
+    assert_eq!(tasks(&controller).await, Vec::<Value>::new());
+}
+
+#[tokio::test]
+async fn only_administrators_see_the_tasks() {
+    let company = Company::new().await;
+    let member = company.member("admin", "web", "admin").await;
+
+    let status: Value = member.get(PATH).await.json();
+    assert_eq!(status, json!({ "data": { "status": "healthy", "version": "dev" } }));
+}

@@ -1,0 +1,64 @@
+//! The right to bring a deleted app back, and the names that it may not take from others.
+
+use flynn_test_controller::{Company, MARKER, http_route};
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn a_deleted_app_is_in_no_list_and_only_its_admins_bring_it_back() {
+    let company = Company::new().await;
+    let (admin, path) = (company.member("admin", "web", "admin").await, format!("/deleted/{}", company.shop.id));
+    let developer = company.member("developer", "web", "developer").await;
+    let stranger = company.member("stranger", "rival", "admin").await;
+    let (token, _) = company.deploy_token(&admin).await;
+    admin.delete("/apps/shop").await.empty();
+
+    for list in ["/apps", "/app-summaries", "/releases", "/routes", "/resources", "/formations?active=true"] {
+        assert!(!company.controller.get(list).await.json::<Value>().to_string().contains(&company.shop.id), "{list}");
+    }
+    assert_eq!(token.get(&format!("/releases/{}", company.release.id)).await.status, 404);
+    assert_eq!(stranger.get("/deleted").await.json::<Value>(), json!([]));
+    for (caller, status) in [(&stranger, 404), (&developer, 403), (&token, 403)] {
+        assert_eq!(caller.post(&path, Value::Null).await.status, status);
+        assert_eq!(caller.delete(&path).await.status, status);
+    }
+
+    admin.post(&path, Value::Null).await.says(200, "the db resource");
+    admin.get("/apps/shop/release").await.says(200, MARKER);
+    admin.get("/apps/shop/route-policies").await.says(200, "staff:");
+    admin.get("/apps/shop/routes").await.says(200, "BEGIN CERTIFICATE");
+}
+
+#[tokio::test]
+async fn an_undeleted_app_takes_no_name_domain_or_service_back() {
+    let company = Company::new().await;
+    let (admin, path) = (company.member("admin", "web", "admin").await, format!("/deleted/{}", company.shop.id));
+    let stranger = company.member("stranger", "rival", "admin").await;
+    admin.post("/apps/shop/routes", http_route("shop.org", "/api/", "shop-web")).await.json::<Value>();
+    admin.delete("/apps/shop").await.empty();
+    stranger.post("/apps", json!({ "name": "shop" })).await.json::<Value>();
+    stranger.post("/apps/shop/routes", http_route("shop.org", "/", "shop-web")).await.json::<Value>();
+
+    admin.post(&path, Value::Null).await.says(409, "--as");
+    admin.post(&format!("{path}?as=old"), Value::Null).await.says(200, "shop.org/api/ did not come back");
+
+    let (routes, release): (Vec<Value>, Value) =
+        (admin.get("/apps/old/routes").await.json(), admin.get("/apps/old/release").await.json());
+    assert_eq!(Vec::from_iter(routes.iter().map(|route| &route["domain"])), ["old.example.com"]);
+    assert_eq!(routes[0]["service"], release["processes"]["web"]["ports"][0]["service"]["name"]);
+    assert_ne!(routes[0]["service"], "shop-web");
+}
+
+#[tokio::test]
+async fn an_undeleted_app_stays_within_the_quota() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    admin
+        .put(&format!("/apps/shop/formations/{}", company.release.id), json!({ "processes": { "web": 3 } }))
+        .await
+        .json::<Value>();
+    admin.delete("/apps/shop").await.empty();
+    assert_eq!(company.controller.put("/teams/web/quota", &json!({ "jobs": 2 })).await.status, 200);
+
+    admin.post(&format!("/deleted/{}", company.shop.id), Value::Null).await.says(403, "quota of jobs");
+    admin.get("/deleted").await.says(200, "shop");
+}

@@ -1,0 +1,90 @@
+//! Merges the variables of an app's resources into a release's environment. Pure.
+//!
+//! Clients make a release by copying the current one, so stored releases hold copies of such variables. Those copies give way to
+//! the present attachments. A value that the user has set wins over both.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use flynn_store::attachment::{Link, StoredAttachment};
+use flynn_types::controller::ResourceAttachment;
+
+type Env = BTreeMap<String, String>;
+
+pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
+    let known = || stored.iter().filter(|it| it.link != Link::Undecided).map(|it| &it.attachment);
+
+    let mut slots = BTreeSet::new();
+    for attachment in known() {
+        slots.extend(["", attachment.name.as_str()].map(|prefix| (&attachment.provider_name, prefix)));
+    }
+    for (provider, prefix) in slots {
+        if let Some(copied) = copied_into(env, prefix, known().filter(|it| it.provider_name == *provider)) {
+            let copies = copied.variables_as(prefix);
+            env.retain(|name, value| copies.get(name) != Some(value));
+        }
+    }
+
+    // If two providers set the same variable, the newer attachment has it.
+    for attached in stored.iter().rev().filter(|it| it.link == Link::Attached) {
+        for (name, value) in attached.attachment.variables() {
+            env.entry(name).or_insert(value);
+        }
+    }
+}
+
+/// Returns the resource whose variables were copied into `env` under a prefix.
+///
+/// At least half of them must be there. All databases of a server share some values, and a user may point a single variable at
+/// another one of the app's resources.
+pub(super) fn copied_into<'a>(
+    env: &Env,
+    prefix: &str,
+    candidates: impl Iterator<Item = &'a ResourceAttachment>,
+) -> Option<&'a ResourceAttachment> {
+    let matches = |attachment: &ResourceAttachment| {
+        attachment.variables_as(prefix).iter().filter(|(name, value)| env.get(*name) == Some(value)).count()
+    };
+    candidates.filter(|it| matches(it) * 2 >= it.resource.env.len()).max_by_key(|it| matches(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn database(id: &str, name: &str, link: Link) -> StoredAttachment {
+        let mut attachment =
+            ResourceAttachment { name: name.into(), is_main: name.is_empty(), ..ResourceAttachment::default() };
+        let env = [("HOST", "server"), ("USER", id), ("PASSWORD", id), ("URL", id)];
+        attachment.resource.env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        StoredAttachment { app_id: String::new(), attachment, link }
+    }
+
+    fn applied(stored: &[StoredAttachment], mut env: Env) -> Env {
+        apply(stored, &mut env);
+        env
+    }
+
+    #[test]
+    fn an_old_client_adds_a_second_database_and_the_app_stays_with_the_first() {
+        let stored = [database("a", "", Link::Attached), database("b", "SECOND", Link::Attached)];
+        let env = applied(&stored, stored[1].attachment.resource.env.clone());
+        assert_eq!((&*env["URL"], &*env["SECOND_URL"]), ("a", "b"));
+    }
+
+    #[test]
+    fn a_url_that_the_user_has_set_wins_even_if_it_names_another_resource() {
+        let stored = [database("a", "", Link::Attached), database("b", "SECOND", Link::Attached)];
+        for url in ["elsewhere", "b"] {
+            let mut env = applied(&stored, Env::new());
+            env.insert("URL".into(), url.into());
+            assert_eq!(applied(&stored, env.clone()), env);
+        }
+    }
+
+    #[test]
+    fn a_rollback_does_not_bring_a_detached_database_back() {
+        let stored = [database("a", "", Link::Detached), database("b", "SECOND", Link::Detached)];
+        let old = stored.iter().flat_map(|it| it.attachment.variables()).collect();
+        assert_eq!(applied(&stored, old), Env::new());
+    }
+}

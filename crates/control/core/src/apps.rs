@@ -1,0 +1,267 @@
+//! Creates, changes and renames apps. The module `deleted` deletes them.
+
+mod names;
+
+use std::collections::BTreeMap;
+
+use flynn_store as store;
+use flynn_store::{Change, Error, HasUuid, NewEvent, Op, Result, forbidden, invalid};
+use flynn_types::access::{Action, DEFAULT_TEAM, Role};
+use flynn_types::controller::{
+    App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, Strategy, app_meta, check_app_name,
+};
+use flynn_types::error::{ApiError, ErrorCode};
+use tracing::warn;
+
+use crate::audit;
+use crate::auth::Caller;
+use crate::domain::MAX_LABEL_LEN;
+use crate::platform_guard::PlatformGuard;
+use crate::routes::{self, dashboard};
+use crate::state::ApiState;
+use crate::validation::{STRATEGIES, one_of};
+
+/// A generated name may be taken, because restored clusters have names from other word lists.
+const MAX_NAME_ATTEMPTS: u32 = 50;
+
+/// Creates an app with its default route. An empty name is generated, and an empty `team` is chosen for the caller.
+pub async fn create(api: &ApiState, caller: &Caller, mut app: App, team: String) -> Result<App> {
+    if !app.name.is_empty() {
+        check_app_name(&app.name).map_err(|err: InvalidAppName| invalid("name", err.to_string()))?;
+    }
+    check_timeout(app.deploy_timeout)?;
+    fill_defaults(&mut app);
+    audit::describe("Create the app".to_owned());
+
+    let mut change = api.change().await?;
+    let team = team_for_new_app(change.sql(), caller, team).await?;
+    if !caller.is_admin() {
+        check_system_flags(&BTreeMap::new(), &app.meta)?;
+        check_name_is_not_reserved(&app.name)?;
+        app.meta.remove(app_meta::SERVICE_PREFIX);
+    }
+
+    if app.name.is_empty() {
+        app.name = generate_name(api, &mut change).await?;
+    }
+    dashboard::give_way(api, &mut change, caller, &app).await?;
+    check_default_domain(api, &mut change, &app).await?;
+    if are_services_taken(change.sql(), caller, &app, &team).await? {
+        // The prefix must stay a valid label in DNS, also with the name of a process type after it.
+        app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), format!("{:.50}-{:.6}", app.name, app.id));
+    }
+
+    let created = store::app::insert(change.sql(), &app).await.map_err(|err| explain_insert_error(err, &app))?;
+    store::access::update(change.sql(), created.uuid()?, &team, false).await?;
+    caller.require(change.sql(), Action::Read, &created.id).await?;
+    change.emit(event(&created).op(Op::Create));
+    change.commit().await?;
+
+    // The app exists by now, so a missing route must not fail the request.
+    if routes::default_domain(api, &created).is_some()
+        && let Err(err) = routes::create_default(api, &created).await
+    {
+        warn!(%err, app = created.name, "cannot create the app's default route: add it with flynn route add");
+    }
+    Ok(created)
+}
+
+/// Whether a renamed app, or an app of another team, has the services of a new app's name.
+async fn are_services_taken(sql: &mut sqlx::PgConnection, caller: &Caller, app: &App, team: &str) -> Result<bool> {
+    let web_service = format!("{}-web", app.service_prefix());
+    for owner in store::access::of_service(sql, &web_service).await? {
+        // A system app has no team.
+        let is_of_other_team = !owner.team.is_empty() && owner.team != team;
+        if is_of_other_team || !caller.may(Action::Deploy, &owner) {
+            return Ok(true);
+        }
+    }
+    store::app::is_service_prefix_taken(sql, app.service_prefix()).await
+}
+
+fn explain_insert_error(err: Error, app: &App) -> Error {
+    if err.is_constraint("apps_name_idx") {
+        already_exists(format!("application \"{}\" already exists", app.name))
+    } else if err.is_constraint("apps_pkey") {
+        already_exists(format!("an application with the id {} exists or existed", app.id))
+    } else if matches!(err, Error::NotFound) {
+        invalid("id", "must be a UUID")
+    } else {
+        err
+    }
+}
+
+/// Without a name, takes the caller's only team, or the default team. Earlier clients never send one.
+async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut team: String) -> Result<String> {
+    if team.is_empty() {
+        let mut own = store::team::names(sql).await?;
+        let best_role = own.iter().filter_map(|name| caller.role_in_team(name)).max();
+        let best_role = best_role.ok_or_else(|| {
+            forbidden(
+                "creating an app needs the role developer in a team, which its admins can grant, and no limited token",
+            )
+        })?;
+        own.retain(|name| caller.role_in_team(name) >= Some(best_role.min(Role::Developer)));
+        team = match &own[..] {
+            [only] => only.clone(),
+            _ if own.iter().any(|name| name == DEFAULT_TEAM) => DEFAULT_TEAM.to_owned(),
+            _ => return Err(invalid("", format!("choose the app's team with --team: {}", own.join(", ")))),
+        };
+    }
+    caller.require_in_team(sql, Role::Developer, &team).await.map_err(|err| err.naming("team", &team))?;
+    Ok(team)
+}
+
+fn check_system_flags(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Result<()> {
+    if [app_meta::SYSTEM, app_meta::CRITICAL].iter().any(|key| old.get(*key) != new.get(*key)) {
+        return Err(forbidden("changing the system app flags requires a cluster key"));
+    }
+    Ok(())
+}
+
+/// Clients and components find the platform's apps by name, also those that a cluster lacks.
+pub(crate) fn check_name_is_not_reserved(name: &str) -> Result<()> {
+    if flynn_catalogue::Catalogue::own().component(name).is_some()
+        || flynn_types::engine::InstanceName::parse(name).is_some()
+    {
+        return Err(invalid("name", format!("{name} belongs to the platform: choose another")));
+    }
+    Ok(())
+}
+
+/// Fails if the app's default domain would be invalid or belongs to another app.
+async fn check_default_domain(api: &ApiState, change: &mut Change, app: &App) -> Result<()> {
+    let Some(domain) = routes::default_domain(api, app) else { return Ok(()) };
+    if app.name.len() > MAX_LABEL_LEN {
+        let text = format!("must have at most {MAX_LABEL_LEN} characters: it is a part of the address {domain}");
+        return Err(invalid("name", text));
+    }
+    // A duplicate app name gets its own error from the insert.
+    let is_taken = store::route::has_http(change.sql(), &domain, 0, "/", None).await?;
+    if is_taken && !store::app::is_name_taken(change.sql(), &app.name).await? {
+        return Err(already_exists(format!(
+            "name {:?} cannot be used: {domain} is the address of another app",
+            app.name
+        )));
+    }
+    Ok(())
+}
+
+fn already_exists(message: String) -> Error {
+    ApiError::new(ErrorCode::ObjectExists, message).into()
+}
+
+pub(crate) fn event(app: &App) -> NewEvent {
+    NewEvent::new(EventType::App, &app.id, app).app_str(&app.id)
+}
+
+fn fill_defaults(app: &mut App) {
+    if app.id.is_empty() {
+        app.id = uuid::Uuid::new_v4().to_string();
+    }
+    if app.strategy.is_empty() {
+        app.strategy = Strategy::OneByOne.as_str().to_owned();
+    }
+    if app.deploy_timeout == 0 {
+        app.deploy_timeout = DEFAULT_DEPLOY_TIMEOUT;
+    }
+    app.meta.entry(app_meta::MAX_INACTIVE_RELEASES.to_owned()).or_insert_with(|| "10".to_owned());
+}
+
+fn check_timeout(seconds: i32) -> Result<()> {
+    if seconds < 0 { Err(invalid("deploy_timeout", "must be a number of seconds, not below 0")) } else { Ok(()) }
+}
+
+async fn generate_name(api: &ApiState, change: &mut Change) -> Result<String> {
+    for _ in 0..MAX_NAME_ATTEMPTS {
+        let number = store::app::next_name_id(change.sql()).await?;
+        let name = names::name(&api.config.name_seed, number);
+        if !store::app::is_name_taken(change.sql(), &name).await? {
+            return Ok(name);
+        }
+    }
+    Err(invalid("name", "must be given: no name that could be made up is free"))
+}
+
+/// The settings to change; `None` keeps the current value.
+#[derive(Default)]
+pub struct AppUpdate {
+    pub strategy: Option<String>,
+    pub meta: Option<BTreeMap<String, String>>,
+    pub deploy_timeout: Option<i32>,
+}
+
+pub async fn update(
+    api: &ApiState,
+    caller: &Caller,
+    guard: PlatformGuard,
+    app: &App,
+    changes: AppUpdate,
+) -> Result<App> {
+    let mut change = api.change().await?;
+    let mut app = store::app::lock(change.sql(), &app.id).await?;
+
+    if let Some(strategy) = changes.strategy {
+        one_of("strategy", &strategy, &STRATEGIES)?;
+        app.strategy = strategy;
+    }
+
+    if let Some(meta) = changes.meta {
+        if !caller.is_admin() {
+            check_system_flags(&app.meta, &meta)?;
+        }
+        guard.check_meta(change.sql(), &app, &meta).await?;
+        if meta.get(app_meta::MIN_UPTIME).is_some_and(|seconds| seconds.parse::<u16>().is_err()) {
+            return Err(invalid("", format!("{} must be a number of seconds, such as 5", app_meta::MIN_UPTIME)));
+        }
+
+        // With a prefix of its choice, an app could take the services of another.
+        let prefix = app.meta.remove_entry(app_meta::SERVICE_PREFIX);
+        app.meta = meta;
+        app.meta.remove(app_meta::SERVICE_PREFIX);
+        app.meta.extend(prefix);
+    }
+
+    if let Some(seconds) = changes.deploy_timeout {
+        check_timeout(seconds)?;
+        app.deploy_timeout = seconds;
+    }
+
+    let app = store::app::update(change.sql(), &app).await?;
+    change.emit(event(&app).op(Op::Update));
+    change.commit().await?;
+    Ok(app)
+}
+
+/// Everything else refers to the app by its id, and its services keep their names.
+pub async fn rename(api: &ApiState, caller: &Caller, app: &App, name: String) -> Result<App> {
+    if !caller.is_admin() {
+        check_name_is_not_reserved(&name)?;
+    }
+    check_app_name(&name).map_err(|err| invalid("name", err.to_string()))?;
+    let mut change = api.change().await?;
+    let old = store::app::lock(change.sql(), &app.id).await?;
+    if old.is_system() {
+        return Err(invalid("", format!("the platform knows the system app {} by its name", old.name)));
+    }
+    if store::app::is_name_taken(change.sql(), &name).await? {
+        return Err(already_exists(format!("application \"{name}\" already exists")));
+    }
+
+    audit::describe(format!("Rename the app to {name}"));
+    let mut app = App { name, ..old.clone() };
+    app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), old.service_prefix().to_owned());
+    store::app::record_former_name(change.sql(), &old).await?;
+    let app = store::app::update(change.sql(), &app).await?;
+    routes::add_default(api, &mut change, &app, routes::default_domain(api, &old)).await.map_err(|err| match err {
+        Error::Api(err) if err.code == ErrorCode::Conflict => {
+            already_exists(format!("another app has the address for the name {}: remove that route first", app.name))
+        }
+        err => err,
+    })?;
+    change.emit(event(&app).op(Op::Update));
+    change.commit().await?;
+
+    api.wakeups.services.wake();
+    Ok(app)
+}

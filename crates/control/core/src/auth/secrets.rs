@@ -1,0 +1,109 @@
+//! Finds the secrets in any JSON response by their shape, so that a new endpoint cannot forget to hide them. Pure.
+
+use std::collections::BTreeSet;
+
+use flynn_types::access::HIDDEN;
+use serde_json::{Map, Value};
+
+/// The secrets that a caller may see in one response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clearance {
+    Nothing,
+    /// Everything that the app's own code could read.
+    Variables,
+    /// Also private keys.
+    Everything,
+}
+
+/// Hides the secrets above the clearance, and returns the names of the others.
+pub fn hide(document: &mut Value, clearance: Clearance) -> BTreeSet<String> {
+    let mut search = Search { clearance, revealed: BTreeSet::new() };
+    search.visit(document);
+    search.revealed
+}
+
+/// Whether JSON text is worth parsing for [`hide`].
+pub fn may_be_in(text: &str) -> bool {
+    [r#""env":"#, r#"key":"#, r#""users":"#, r#""args":"#, r#""artifacts":"#].iter().any(|field| text.contains(field))
+}
+
+struct Search {
+    clearance: Clearance,
+    revealed: BTreeSet<String>,
+}
+
+impl Search {
+    fn visit(&mut self, value: &mut Value) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(|item| self.visit(item)),
+            Value::Object(fields) => self.visit_object(fields),
+            _ => {}
+        }
+    }
+
+    fn visit_object(&mut self, fields: &mut Map<String, Value>) {
+        let is_job = fields.get("uuid").is_some_and(Value::is_string);
+        let hides_all = self.clearance == Clearance::Nothing;
+
+        for (name, value) in fields {
+            // Users choose the names of process types, which therefore prove nothing without the shape of the value.
+            let is_text_map = value.as_object().is_some_and(|map| map.values().all(Value::is_string));
+            match (name.as_str(), value) {
+                ("env", Value::Object(variables)) if is_text_map => {
+                    for (name, value) in variables {
+                        self.guard(name, value, Clearance::Variables);
+                    }
+                }
+                ("meta", _) if is_text_map => {}
+                // An image's id is the hash of its manifest, so the manifest is either whole or absent.
+                ("manifest", manifest) if manifest.get("rootfs").is_some() => {}
+                ("key" | "tls_key" | "private_key" | "account_key" | "totp_key", value)
+                    if value.is_string() && value != "" =>
+                {
+                    self.guard("a private key", value, Clearance::Everything);
+                }
+                ("users", Value::Array(hashes)) => {
+                    hashes.iter_mut().for_each(|hash| self.guard("the users of a route", hash, Clearance::Variables));
+                }
+                // The command of a one-off job may have a password.
+                ("args", value @ Value::Array(_)) if is_job && hides_all => *value = vec![HIDDEN].into(),
+                // The hash of a layer is enough to run it.
+                ("artifacts", Value::Array(artifacts)) if hides_all => {
+                    for artifact in artifacts.iter_mut().filter_map(Value::as_object_mut) {
+                        artifact.retain(|name, _| name == "id" || name == "type");
+                    }
+                }
+                (_, value) => self.visit(value),
+            }
+        }
+    }
+
+    fn guard(&mut self, name: &str, secret: &mut Value, needed: Clearance) {
+        if self.clearance < needed {
+            *secret = HIDDEN.into();
+        } else if secret != HIDDEN {
+            self.revealed.insert(name.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_name_of_a_process_type_exposes_its_variables() {
+        for kind in ["web", "env", "meta", "manifest", "key", "users", "args", "artifacts", "uuid"] {
+            let mut release = json!({ "meta": { "key": "kept" }, "processes": { kind: { "env": { "A": "secret" } } } });
+
+            assert!(hide(&mut release, Clearance::Nothing).is_empty());
+
+            assert_eq!(
+                release,
+                json!({ "meta": { "key": "kept" }, "processes": { kind: { "env": { "A": HIDDEN } } } })
+            );
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The rules of releases. A stored release never changes.
+
+mod access;
+mod create;
+mod current;
+mod delete;
+mod privileges;
+mod rules;
+mod services;
+
+pub use access::{TOOL_APPS, as_tool};
+pub use create::{ReleaseOptions, create};
+pub(crate) use current::make_current;
+pub use current::{of_app, set_current};
+pub use delete::delete;
+pub(crate) use privileges::Granted;
+pub(crate) use rules::check_job;

@@ -1,0 +1,51 @@
+//! A service's name belongs to the first app that declares it: its instances receive that app's requests.
+
+use std::collections::BTreeMap;
+
+use flynn_store as store;
+use flynn_store::{HasUuid, Result, invalid};
+use flynn_types::controller::{App, Release};
+use sqlx::PgConnection;
+
+/// Returns the services that `current` lacks, each with a process type that declares it.
+pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTreeMap<&'a str, &'a str> {
+    let mut services = declared(release);
+    let existing = current.map(declared).unwrap_or_default();
+    services.retain(|service, _| !existing.contains_key(service));
+    services
+}
+
+fn declared(release: &Release) -> BTreeMap<&str, &str> {
+    let ports = release.processes.iter().flat_map(|(kind, process)| process.ports.iter().map(move |port| (kind, port)));
+    ports.filter_map(|(kind, port)| Some((port.service.as_ref()?.name.as_str(), kind.as_str()))).collect()
+}
+
+/// Fails if one of the services belongs to other apps only. Others wait with their check until the transaction ends.
+pub(super) async fn check(sql: &mut PgConnection, app: &App, services: &BTreeMap<&str, &str>) -> Result<()> {
+    if services.is_empty() || app.is_system() {
+        return Ok(());
+    }
+    sqlx::query("SELECT pg_advisory_xact_lock(hashtext('flynn'), hashtext('services'))").execute(&mut *sql).await?;
+    for (service, kind) in services {
+        let owners = store::release::owners_of_service(sql, service).await?;
+        if let Some(owner) = owners.first().filter(|_| !owners.contains(&app.name)) {
+            let reason = format!("names the service {service}, which belongs to the app {owner}: choose another name");
+            return Err(invalid(&format!("processes.{kind}.ports"), reason));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the services would receive the requests for another team's app, or for a protected one.
+pub(super) async fn check_routes(sql: &mut PgConnection, app: &App, services: &BTreeMap<&str, &str>) -> Result<()> {
+    for (service, kind) in services.iter().filter(|_| !app.is_system()) {
+        let own = store::access::get(sql, app.uuid()?).await?;
+        let owners = store::access::of_service(sql, service).await?;
+        let is_foreign = owners.iter().any(|owner| owner.team != own.team || owner.is_protected);
+        if is_foreign && owners.iter().all(|owner| owner.id != own.id) {
+            let reason = format!("names the service {service}, to which another app has a route: choose another name");
+            return Err(invalid(&format!("processes.{kind}.ports"), reason));
+        }
+    }
+    Ok(())
+}

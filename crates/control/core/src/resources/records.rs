@@ -1,0 +1,134 @@
+//! Records resources, and links them to apps.
+
+use flynn_store as store;
+use flynn_store::access::OwnedApp;
+use flynn_store::{Change, Error, HasUuid as _, NewEvent, Result, forbidden, invalid};
+use flynn_types::access::Action;
+use flynn_types::controller::{App, EventType, Provider, Resource};
+use flynn_types::error::{ApiError, ErrorCode};
+use uuid::Uuid;
+
+use crate::app_data::attachments;
+use crate::auth::Caller;
+use crate::platform_guard::PlatformGuard;
+use crate::state::ApiState;
+
+/// Finds and locks apps by their names or ids.
+pub(super) async fn lock_apps(change: &mut Change, references: &[String]) -> Result<Vec<App>> {
+    let mut apps = Vec::new();
+    for reference in references {
+        let app = store::app::lock(change.sql(), reference).await.map_err(|err| match err {
+            Error::NotFound => invalid("apps", format!("name no app: {reference}")),
+            err => err,
+        })?;
+        apps.push(app);
+    }
+    Ok(apps)
+}
+
+pub(super) fn check_one_team(caller: &Caller, apps: &[OwnedApp]) -> Result<()> {
+    if caller.is_bound_by_teams() && (apps.is_empty() || apps.iter().any(|app| app.team != apps[0].team)) {
+        return Err(forbidden(
+            "a resource belongs to apps of one team; only cluster administrators can make exceptions",
+        ));
+    }
+    Ok(())
+}
+
+/// Emits one event for each app, or a single one if there are no apps.
+pub(crate) fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
+    let event = || NewEvent::new(kind, &resource.id, resource);
+    if apps.is_empty() {
+        change.emit(event());
+    }
+    for app in apps {
+        change.emit(event().app_str(app));
+    }
+}
+
+/// Stores a resource, links it to its apps and emits the events.
+pub(super) async fn save(
+    change: &mut Change,
+    id: Uuid,
+    provider: &Provider,
+    new: &Resource,
+    apps: &[App],
+    name: &str,
+) -> Result<Resource> {
+    store::deleted::remove(change.sql(), id).await?;
+    if !store::instance::cancel_removal(change.sql(), &new.external_id).await? {
+        return Err(ApiError::unavailable("this database is just being removed: try again in a minute").into());
+    }
+    store::resource::upsert(change.sql(), id, store::parse_uuid(&provider.id)?, new).await.map_err(|err| {
+        if err.is_constraint("resources_provider_id_external_id_key") {
+            let text = format!("the provider's resource {:?} is recorded already", new.external_id);
+            ApiError::new(ErrorCode::ObjectExists, text).into()
+        } else {
+            err
+        }
+    })?;
+    for app in apps {
+        attachments::attach(change.sql(), app, id, name, false).await?;
+    }
+    let stored = store::resource::get(change.sql(), id).await?;
+    emit(change, EventType::Resource, &stored, &stored.apps);
+    Ok(stored)
+}
+
+/// Records a resource that is already provisioned, for example in another cluster.
+pub async fn record(api: &ApiState, provider: &str, id: &str, input: Resource) -> Result<Resource> {
+    if input.external_id.is_empty() {
+        return Err(invalid("external_id", "must not be empty"));
+    }
+    let mut change = api.change().await?;
+    let provider = store::resource::get_provider(change.sql(), provider).await?;
+    let apps = lock_apps(&mut change, &input.apps).await?;
+    let stored = save(&mut change, store::parse_uuid(id)?, &provider, &input, &apps, "").await?;
+    change.commit().await?;
+    api.wakeups.instances.wake();
+    Ok(stored)
+}
+
+/// Attaches a resource to an app, or changes its attachment. Without a name, the first resource of a provider becomes the main one.
+pub async fn attach(
+    api: &ApiState,
+    caller: &Caller,
+    app: &App,
+    provider: &str,
+    id: &str,
+    name: &str,
+    is_main: bool,
+) -> Result<Resource> {
+    let mut change = api.change().await?;
+    store::resource::get_provider(change.sql(), provider).await?;
+    let id = store::parse_uuid(id)?;
+    if !store::resource::get(change.sql(), id).await?.apps.contains(&app.id) {
+        let mut owners = caller.require_on_resource(change.sql(), Action::Deploy, id).await?;
+        owners.push(store::access::get(change.sql(), app.uuid()?).await?);
+        check_one_team(caller, &owners)?;
+    }
+    let app = store::app::lock(change.sql(), &app.id).await?;
+    attachments::attach(change.sql(), &app, id, name, is_main).await?;
+    let stored = store::resource::get(change.sql(), id).await?;
+    emit(&mut change, EventType::Resource, &stored, &[app.id]);
+    change.commit().await?;
+    api.wakeups.instances.wake();
+    Ok(stored)
+}
+
+/// Other resources of the app, and other apps of the resource, stay linked.
+pub async fn detach(api: &ApiState, guard: PlatformGuard, app: &App, provider: &str, id: &str) -> Result<Resource> {
+    let mut change = api.change().await?;
+    store::resource::get_provider(change.sql(), provider).await?;
+    let id = store::parse_uuid(id)?;
+    let resource = store::resource::get(change.sql(), id).await?;
+    guard.check_resource_removal(change.sql(), app, &resource).await?;
+    if !store::resource::detach(change.sql(), id, Some(app.uuid()?)).await? {
+        return Err(Error::NotFound);
+    }
+    let stored = store::resource::get(change.sql(), id).await?;
+    emit(&mut change, EventType::ResourceAppDeletion, &stored, std::slice::from_ref(&app.id));
+    change.commit().await?;
+    api.wakeups.instances.wake();
+    Ok(stored)
+}

@@ -1,0 +1,19 @@
+//! The rules of routes. They span several routes, so every change takes the lock of all routes first.
+
+mod certificate;
+mod changes;
+pub mod dashboard;
+mod default;
+mod lookup;
+mod own;
+mod ownership;
+mod policy;
+mod rules;
+pub(crate) mod undelete;
+
+pub use certificate::check_certificate;
+pub use changes::{RouteUpdate, delete, insert, update};
+pub(crate) use default::{add_default, create_default, default_domain};
+pub use lookup::{event, find, parent_ref, parse_kind, with_presented_certificate};
+pub use own::cluster_pin;
+pub use policy::{replace_policy, set_policy};

@@ -1,0 +1,69 @@
+//! Checks and stores the policies of HTTP routes.
+
+use std::net::IpAddr;
+
+use flynn_store as store;
+use flynn_store::{Change, Result, invalid};
+use flynn_types::controller::{App, EventType};
+use flynn_types::router::{Route, RouteKind, RoutePolicy};
+use ipnet::IpNet;
+use url::Url;
+
+use super::lookup::{event, find};
+use crate::state::ApiState;
+
+/// For users and for networks. The router searches these lists for each request.
+const MAX_ENTRIES: usize = 1000;
+
+pub async fn replace_policy(api: &ApiState, app: &App, route_id: &str, policy: RoutePolicy) -> Result<()> {
+    let mut change = api.change().await?;
+    store::route::lock_all(change.sql()).await?;
+    let route = find(change.sql(), app, "http", route_id).await?;
+    set_policy(&mut change, app, &route, policy).await?;
+    // Routers read the policy again after each event of its route.
+    change.emit(event(EventType::Route, &route));
+    change.commit().await
+}
+
+pub async fn set_policy(change: &mut Change, app: &App, route: &Route, mut policy: RoutePolicy) -> Result<()> {
+    if route.kind != RouteKind::Http {
+        return Err(invalid("", "only an HTTP route can have a policy"));
+    }
+    let restricts = !policy.users.is_empty() || !policy.allowed_networks.is_empty() || !policy.redirect_to.is_empty();
+    if restricts && flynn_catalogue::Catalogue::own().reserves_service(&route.service) {
+        return Err(invalid(
+            "",
+            format!("restricting a route of {} could lock everybody out of the cluster", app.name),
+        ));
+    }
+    if policy.users.len().max(policy.allowed_networks.len()) > MAX_ENTRIES {
+        return Err(invalid("", format!("a route may have {MAX_ENTRIES} users and {MAX_ENTRIES} allowed networks")));
+    }
+    if policy.users.iter().any(|user| user.split(':').count() != 3) {
+        return Err(invalid("users", "must have the form NAME:SALT:HASH"));
+    }
+
+    for text in &mut policy.allowed_networks {
+        let network = text.parse::<IpNet>().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+        let network = network
+            .ok_or_else(|| invalid("", format!("{text:?} is no address, and no network such as 192.0.2.0/24")))?;
+        *text = network.trunc().to_string();
+    }
+    if !policy.redirect_to.is_empty() {
+        policy.redirect_to = redirect_target(&policy.redirect_to, route)?;
+    }
+    store::route_policy::set(change.sql(), store::parse_uuid(&route.id)?, &policy).await
+}
+
+/// Returns the target in ASCII, with a scheme only if it had one.
+fn redirect_target(text: &str, route: &Route) -> Result<String> {
+    let added = if text.contains("://") { "" } else { "https://" };
+    let is_plain = |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().or(url.fragment()).is_none();
+    let url = Url::parse(&format!("{added}{text}")).ok().filter(is_plain);
+    let url =
+        url.ok_or_else(|| invalid("", format!("cannot redirect to {text:?}: use a domain, or a URL without a query")))?;
+    if url.host_str() == Some(&route.domain) && url.port().is_none() {
+        return Err(invalid("", format!("{} would redirect to itself", route.domain)));
+    }
+    Ok(url.as_str()[added.len()..].trim_end_matches('/').to_owned())
+}

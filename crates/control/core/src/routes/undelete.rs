@@ -1,0 +1,83 @@
+//! Takes the routes of a deleted app away, and puts back those that no other app has taken since.
+
+use flynn_store as store;
+use flynn_store::{Change, Error, Result, invalid};
+use flynn_types::controller::{App, EventType};
+use flynn_types::error::ApiError;
+use flynn_types::router::{Route, RouteKind, RoutePolicy};
+use serde::{Deserialize, Serialize};
+
+use super::changes::insert;
+use super::lookup::{address, event, parent_ref};
+use super::own;
+use crate::state::ApiState;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RemovedRoute {
+    pub(crate) route: Route,
+    policy: RoutePolicy,
+    /// The ids of the apps that shared its domain, by a path or a wildcard.
+    neighbours: Vec<String>,
+}
+
+/// Returns the other apps that serve a route's domain.
+async fn neighbours(change: &mut Change, app: &App, route: &Route) -> Result<Vec<String>> {
+    let owners = store::access::of_domain(change.sql(), &route.domain).await?;
+    Ok(owners
+        .into_iter()
+        .map(|owner| owner.app.id)
+        .filter(|id| route.kind == RouteKind::Http && *id != app.id)
+        .collect())
+}
+
+/// Returns the routes in the order in which they can be created again.
+pub(crate) async fn remove_all(change: &mut Change, app: &App) -> Result<Vec<RemovedRoute>> {
+    store::route::lock_all(change.sql()).await?;
+    let mut policies = store::route_policy::list(change.sql(), Some(&parent_ref(app)), None).await?;
+    let mut routes = store::route::list(change.sql(), Some(&parent_ref(app))).await?;
+    routes.sort_by_key(|route| route.path.len());
+
+    for route in routes.iter().rev() {
+        if store::route::has_dependents(change.sql(), route).await? {
+            return Err(invalid("", format!("Route has dependent routes: another app has a path of {}", route.domain)));
+        }
+        store::route::delete(change.sql(), route.kind, store::parse_uuid(&route.id)?).await?;
+        change.emit(event(EventType::RouteDeletion, route));
+    }
+
+    let mut removed = Vec::new();
+    for route in routes {
+        let policy = policies.remove(&route.id).unwrap_or_default();
+        removed.push(RemovedRoute { neighbours: neighbours(change, app, &route).await?, route, policy });
+    }
+    Ok(removed)
+}
+
+/// Returns a warning if the route does not come back.
+pub(crate) async fn put_back(
+    api: &ApiState,
+    change: &mut Change,
+    app: &App,
+    removed: RemovedRoute,
+) -> Result<Option<String>> {
+    let name = address(&removed.route);
+    sqlx::raw_sql("SAVEPOINT route").execute(change.sql()).await?;
+    match create(api, change, app, removed).await {
+        Err(Error::Api(err)) => {
+            sqlx::raw_sql("ROLLBACK TO route").execute(change.sql()).await?;
+            Ok(Some(format!("the route {name} did not come back: {}", err.message)))
+        }
+        created => created.map(|()| None),
+    }
+}
+
+async fn create(api: &ApiState, change: &mut Change, app: &App, removed: RemovedRoute) -> Result<()> {
+    let is_taken = neighbours(change, app, &removed.route).await?.iter().any(|id| !removed.neighbours.contains(id));
+    if is_taken || own::is_served_at(api, change.sql(), &removed.route.domain).await? {
+        return Err(ApiError::conflict("another app has that domain now").into());
+    }
+
+    let drains = Some(removed.route.drain_backends);
+    let created = insert(api, change, None, app, Route { id: String::new(), ..removed.route }, drains).await?;
+    store::route_policy::set(change.sql(), store::parse_uuid(&created.id)?, &removed.policy).await
+}

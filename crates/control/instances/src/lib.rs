@@ -1,0 +1,34 @@
+//! The provider of the databases of apps: it starts instances when they are first needed, and makes tenants in them.
+//!
+//! # The life of a database instance
+//!
+//! `crates/base/types/src/engine.rs` has the table of engines. An *instance* is a system app whose name says its engine and version,
+//! and a resource is a *tenant* in it. The app `flynn-databases` has no jobs; its release names the images of the engines.
+//!
+//! [`provision()`] starts an instance for its first resource, by the same rules as for any other app. The controller then creates,
+//! dumps and loads tenants through the primary's API, which is the same for every engine (`crates/data/sirenia/src/tenants.rs`).
+//!
+//! One background task publishes a directory in discoverd. Hosts build their firewalls from it, and find the instances by it while
+//! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup.
+//!
+//! **Invariant:** a tenant has either a resource or a row in `tenant_removals`, so a failed or interrupted request leaves nothing.
+//! **Invariant:** only such a row leads to the deletion of data. The mere absence of a resource never does.
+
+#![forbid(unsafe_code)]
+
+mod api;
+mod cluster;
+mod order;
+mod provision;
+mod server;
+mod system_app;
+pub mod tenant;
+mod upkeep;
+mod watched;
+
+pub use api::endpoints;
+pub use cluster::{LOCK_CLASS, is_bootstrapped, request_error};
+pub use provision::{add_providers, provision};
+pub use server::{primary, release_of};
+pub use upkeep::tasks;
+pub use watched::Watched;

@@ -1,0 +1,154 @@
+//! Creates tenants, empty or as copies, and replaces their data.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flynn_core::ApiState;
+use flynn_destination::streams::Chunks;
+use flynn_sirenia_client::TenantClient;
+use flynn_store as store;
+use flynn_store::{Result, invalid};
+use flynn_types::controller::Resource;
+use flynn_types::database::DatabaseLimits;
+use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
+
+use crate::cluster::{random_name, request_error};
+use crate::server;
+use crate::watched::Watched;
+
+/// Stops or starts a dedicated instance. In a shared server, the tenant gets a password that nobody knows, or its own again.
+pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) -> Result<()> {
+    let instance = TenantId::parse(&resource.external_id).map(|id| id.instance);
+    if let Some(dedicated) = instance.filter(|name| name.dedicated.is_some()) {
+        return server::set_running(api, dedicated, is_usable).await;
+    }
+
+    let own = resource.env.get(instance.map_or("PGPASSWORD", |name| name.engine.password_variable));
+    let password = own.filter(|_| is_usable).cloned().unwrap_or_else(random_name);
+    client(api, resource).await?.ensure(&password).await.map_err(request_error)
+}
+
+/// A tenant is removed this long after the controller that was creating it has died.
+const LEASE_SECONDS: f64 = 180.0;
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// A dump with the limits of its database. Nothing is read until the future is awaited.
+pub type PendingDump<'a> = BoxFuture<'a, Result<(Chunks, DatabaseLimits)>>;
+
+/// Gets the data that the options of a copy ask for. The backups crate provides this, because the data may be in a backup.
+pub type DumpSource = for<'a> fn(&'a ApiState, &'a Resource, &'a ResourceOptions) -> PendingDump<'a>;
+
+pub(crate) fn check_options(engine: &Engine, options: &ResourceOptions) -> Result<()> {
+    let names_backup = options.backup.is_some();
+    let names_time = options.at.is_some();
+    let lacks_original = (names_backup || names_time) && options.copy_of.is_none();
+    if lacks_original || (names_backup && names_time) {
+        return Err(invalid("", "name a resource to copy, and either a backup or a time"));
+    }
+    if options.cache && engine.can_share {
+        return Err(invalid("", "only a Redis can be a cache"));
+    }
+    match options.memory_bytes {
+        Some(_) if engine.can_share && !options.dedicated => {
+            Err(invalid("", "only a dedicated database has memory of its own"))
+        }
+        Some(bytes) if bytes < engine.min_memory => {
+            Err(invalid("", format!("{} needs at least {}MB of memory", engine.provider, engine.min_memory >> 20)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns a resource that the caller has to record soon. Otherwise its tenant is removed again.
+pub async fn create(
+    api: &ApiState,
+    engine: &'static Engine,
+    options: &ResourceOptions,
+    dump: Option<PendingDump<'_>>,
+) -> Result<Resource> {
+    let instance = InstanceName { engine, dedicated: (options.dedicated || !engine.can_share).then(rand::random) };
+    if instance.dedicated.is_some() && server::exists(api, instance).await? {
+        return Err(invalid("", "the random name of the new server is taken: try again"));
+    }
+    let id = TenantId { instance, user: random_name(), database: random_name() };
+    let password = random_name();
+    store::instance::remove_after(&mut *api.sql().await?, &id, LEASE_SECONDS).await?;
+
+    let creating = async {
+        let tenant = server::ensure(api, instance, options, &password).await?.tenant(&id.user, &id.database);
+        tenant.ensure(&password).await.map_err(request_error)?;
+        let Some(dump) = dump else { return Ok(()) };
+
+        let (dump, limits) = dump.await?;
+        load(&tenant, &password, dump).await?;
+        tenant.set_limits(&limits).await.map(drop).map_err(request_error)
+    };
+    let created = tokio::select! {
+        created = creating => created,
+        never = renew_lease(api, &id) => match never {},
+    };
+
+    if created.is_err() {
+        abandon(api, &id).await?;
+    }
+    created.map(|()| Resource { external_id: id.to_string(), env: id.variables(&password), ..Resource::default() })
+}
+
+/// Fails with the reason of the dump's source, if that is what has failed.
+pub async fn load(tenant: &TenantClient, password: &str, dump: Chunks) -> Result<()> {
+    let (dump, source) = Watched::of(dump);
+    source.explain(tenant.load(password, dump).await.map_err(request_error))
+}
+
+pub async fn renew_lease(api: &ApiState, id: &TenantId) -> std::convert::Infallible {
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        let _ = async { store::instance::remove_after(&mut *api.sql().await?, id, LEASE_SECONDS).await }.await; // the lease outlasts a failover
+    }
+}
+
+/// Has a tenant without a resource removed in the background.
+pub async fn abandon(api: &ApiState, id: &TenantId) -> Result<()> {
+    store::instance::remove_after(&mut *api.sql().await?, id, 0.0).await?;
+    api.wakeups.instances.wake();
+    Ok(())
+}
+
+/// Finds a resource in an instance, or in the platform's own server.
+pub async fn client(api: &ApiState, resource: &Resource) -> Result<TenantClient> {
+    if let Some(id) = TenantId::parse(&resource.external_id) {
+        return Ok(server::primary(api, &id.instance.to_string()).await?.tenant(&id.user, &id.database));
+    }
+    let names = resource.external_id.trim_start_matches("/databases/").split_once(':');
+    let (user, database) = names.ok_or_else(|| invalid("", "the resource is not in a server of this cluster"))?;
+    Ok(server::primary(api, PLATFORM_SERVER).await?.tenant(user, database))
+}
+
+/// Replaces the data of a resource by a dump. Starts its instance if the cluster lacks that.
+pub(crate) async fn restore(
+    api: &ApiState,
+    resource: &Resource,
+    options: &ResourceOptions,
+    dump: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> Result<()> {
+    let id = TenantId::parse(&resource.external_id).ok_or_else(|| invalid("", "the resource is not in an instance"))?;
+    let engine = id.instance.engine;
+    let password =
+        resource.env.get(engine.password_variable).ok_or_else(|| invalid("", "the resource has no password"))?;
+    let tenant = server::ensure(api, id.instance, options, password).await?.tenant(&id.user, &id.database);
+
+    // Until the data is complete, another password keeps the app from using half of it.
+    let interim = if engine.can_share { random_name() } else { password.clone() };
+    let steps = async {
+        tenant.remove().await?;
+        tenant.ensure(&interim).await?;
+        tenant.load(&interim, dump).await?;
+        tenant.ensure(password).await
+    };
+    steps.await.map_err(request_error)?;
+    api.wakeups.instances.wake();
+    Ok(())
+}

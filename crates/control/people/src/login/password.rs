@@ -1,0 +1,74 @@
+//! Hashes and checks passwords with Argon2id, and checks the codes of the second factor (TOTP, RFC 6238).
+
+use argon2::Argon2;
+use argon2::password_hash::phc::PasswordHash;
+use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use flynn_store as store;
+use flynn_store::user::Account;
+use flynn_store::{Error, Result, invalid};
+use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::secret::Secret;
+use sqlx::PgConnection;
+use tokio::sync::Semaphore;
+
+use super::throttle::Attempt;
+
+const MIN_LENGTH: usize = 12;
+
+/// Each hash takes 19 MiB.
+static HASHING: Semaphore = Semaphore::const_new(2);
+
+pub(super) fn unauthorized(text: &str) -> Error {
+    ApiError::new(ErrorCode::Unauthorized, text).into()
+}
+
+async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    let permit = HASHING.acquire().await;
+    // The thread holds the permit, because it runs on when the client disconnects.
+    let running = tokio::task::spawn_blocking(move || (work(), permit).0);
+    Ok(running.await.map_err(|err| ApiError::internal(format!("cannot hash the password: {err}")))?)
+}
+
+fn hash_now(password: &Secret) -> Result<Secret> {
+    let hash = Argon2::default().hash_password_with_salt(password.expose().as_bytes(), &rand::random::<[u8; 16]>());
+    Ok(hash.map_err(|err| ApiError::internal(format!("cannot hash the password: {err}")))?.to_string().into())
+}
+
+/// Hashes a new password, unless it is too short.
+pub(super) async fn hash(password: Secret) -> Result<Secret> {
+    if password.expose().chars().count() < MIN_LENGTH {
+        return Err(invalid("password", format!("must have at least {MIN_LENGTH} characters")));
+    }
+    in_turn(move || hash_now(&password)).await?
+}
+
+/// Takes equally long without a password, so that the time does not tell who has an account.
+pub(super) async fn matches(account: &Account, password: Secret) -> Result<bool> {
+    let stored = account.password_hash.as_ref().and_then(|hash| PasswordHash::new(hash.expose()).ok());
+    in_turn(move || match stored {
+        Some(stored) => Ok(Argon2::default().verify_password(password.expose().as_bytes(), &stored).is_ok()),
+        None => hash_now(&password).map(|_| false),
+    })
+    .await?
+}
+
+pub(super) fn new_totp_key() -> String {
+    totp_rs::Secret::new_stack(rand::random()).to_base32()
+}
+
+/// Returns the time step of a right code. Authenticators show codes with a space.
+fn step_of(account: &Account, code: &str) -> Option<u64> {
+    let key = totp_rs::Secret::try_from_base32(account.totp_key.expose()).ok()?;
+    totp_rs::Builder::new().with_secret(key).with_skew(1).build().ok()?.check_current(&code.replace(' ', ""))
+}
+
+/// Accepts each code once. Run this outside of a transaction, which would forget a failure.
+pub(super) async fn check_code(sql: &mut PgConnection, account: &Account, code: &str) -> Result<()> {
+    let email = &account.user.email;
+    let attempt = Attempt::of_subject(sql, format!("code {email}")).await?;
+    let step = step_of(account, code).ok_or_else(|| unauthorized("the code is wrong"))?;
+    if !store::user::use_totp_step(sql, email, step).await? {
+        return Err(unauthorized("the code was used before: wait for the next one"));
+    }
+    attempt.succeed(sql).await
+}

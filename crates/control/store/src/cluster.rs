@@ -1,0 +1,77 @@
+//! `backups` and `domain_migrations`.
+
+use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_types::controller::{BackupStatus, ClusterBackup, DomainMigration};
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
+use uuid::Uuid;
+
+use crate::columns::Columns as _;
+use crate::error::{Error, Result};
+use crate::id;
+
+fn backup(row: &PgRow) -> sqlx::Result<ClusterBackup> {
+    Ok(ClusterBackup {
+        id: row.id("backup_id")?,
+        status: match row.try_get("status")? {
+            "complete" => BackupStatus::Complete,
+            "error" => BackupStatus::Error,
+            _ => BackupStatus::Running,
+        },
+        sha512: row.or_default("sha512")?,
+        size: row.or_default("size")?,
+        error: row.or_default("error")?,
+        created_at: row.time("created_at")?,
+        updated_at: row.time("updated_at")?,
+        completed_at: row.time("completed_at")?,
+    })
+}
+
+/// Returns the most recently updated backup.
+pub async fn latest_backup(sql: &mut PgConnection) -> Result<ClusterBackup> {
+    let row = sqlx::query("SELECT * FROM backups WHERE deleted_at IS NULL ORDER BY updated_at DESC LIMIT 1");
+    Ok(backup(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
+}
+
+/// Inserts a backup that has no id yet, or records its result.
+pub async fn record_backup(sql: &mut PgConnection, changed: &ClusterBackup) -> Result<ClusterBackup> {
+    let status = match changed.status {
+        BackupStatus::Running => "running",
+        BackupStatus::Complete => "complete",
+        BackupStatus::Error => "error",
+    };
+    let id = if changed.id.is_empty() { Uuid::new_v4() } else { id::parse_uuid(&changed.id)? };
+    let upsert = sqlx::query(
+        "INSERT INTO backups (backup_id, status) VALUES ($1, $2)
+         ON CONFLICT (backup_id) DO UPDATE SET status = $2, sha512 = nullif($3, ''), size = nullif($4, 0),
+            error = nullif($5, ''), updated_at = now(), completed_at = now()
+         RETURNING *",
+    );
+    let upsert = upsert.bind(id).bind(status).bind(&changed.sha512).bind(changed.size).bind(&changed.error);
+    Ok(backup(&upsert.fetch_one(sql).await?)?)
+}
+
+pub async fn insert_migration(sql: &mut PgConnection, new: &DomainMigration) -> Result<DomainMigration> {
+    let insert = sqlx::query(
+        "INSERT INTO domain_migrations (migration_id, old_domain, domain, old_tls_cert, tls_cert)
+         VALUES ($1, $2, $3, $4, $5) RETURNING *",
+    );
+    let insert = insert.bind(Uuid::new_v4()).bind(&new.old_domain).bind(&new.domain);
+    let insert = insert.bind(new.old_tls_cert.as_ref().map(|certificate| encrypt_json("old_tls_cert", certificate)));
+    let insert = insert.bind(new.tls_cert.as_ref().map(|certificate| encrypt_json("tls_cert", certificate)));
+    let row = insert.fetch_one(sql).await?;
+    Ok(DomainMigration {
+        id: row.id("migration_id")?,
+        old_tls_cert: decrypt_json(&row, "old_tls_cert")?,
+        tls_cert: decrypt_json(&row, "tls_cert")?,
+        old_domain: row.try_get("old_domain")?,
+        domain: row.try_get("domain")?,
+        created_at: row.time("created_at")?,
+        finished_at: row.time("finished_at")?,
+    })
+}
+
+/// Whether the cluster had apps before the downloads for builds followed their network rules.
+pub async fn predates_confined_fetches(sql: &mut PgConnection) -> Result<bool> {
+    Ok(sqlx::query_scalar("SELECT EXISTS (TABLE unconfined_fetches)").fetch_one(sql).await?)
+}

@@ -1,0 +1,159 @@
+//! `deleted_objects` and `early_purges`, and the marks that hide an app.
+
+use chrono::TimeDelta;
+use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_types::controller::{App, Release};
+use flynn_types::deleted::DeletedObject;
+use serde_json::Value;
+use sqlx::postgres::PgRow;
+use sqlx::types::Json;
+use sqlx::{PgConnection, Row as _};
+use uuid::Uuid;
+
+use crate::columns::{Columns as _, all};
+use crate::error::Result;
+use crate::id::{AppUuid, HasUuid as _, ReleaseUuid};
+
+pub struct Deleted {
+    pub object: DeletedObject,
+    pub id: Uuid,
+    pub app_id: AppUuid,
+    pub is_part_of_app: bool,
+    /// Its purge may have begun.
+    pub is_due: bool,
+    pub data: Value,
+}
+
+impl Deleted {
+    pub fn is_app(&self) -> bool {
+        self.object.id == self.app_id.to_string()
+    }
+}
+
+pub struct NewDeleted<'a> {
+    pub id: &'a str,
+    pub kind: &'a str,
+    pub app_id: AppUuid,
+    pub is_part_of_app: bool,
+    pub kept_for: TimeDelta,
+    pub data: Value,
+}
+
+macro_rules! select {
+    ($condition:literal) => {
+        concat!("SELECT d.*, a.name, purge_at <= clock_timestamp() AS is_due FROM deleted_objects d JOIN apps a USING (app_id) WHERE ", $condition)
+    };
+}
+
+fn deleted(row: &PgRow) -> sqlx::Result<Deleted> {
+    let object = DeletedObject {
+        id: row.id("id")?,
+        kind: row.try_get("kind")?,
+        app: row.try_get("name")?,
+        deleted_at: row.time("deleted_at")?.unwrap_or_default(),
+        purge_at: row.time("purge_at")?.unwrap_or_default(),
+    };
+    Ok(Deleted {
+        object,
+        id: row.try_get("id")?,
+        app_id: row.try_get("app_id")?,
+        is_part_of_app: row.try_get("is_part_of_app")?,
+        is_due: row.try_get("is_due")?,
+        data: decrypt_json(row, "data")?,
+    })
+}
+
+pub async fn insert(sql: &mut PgConnection, new: NewDeleted<'_>) -> Result<()> {
+    let insert = sqlx::query(
+        "INSERT INTO deleted_objects (id, kind, app_id, is_part_of_app, purge_at, data)
+         VALUES ($1::uuid, $2, $3, $4, now() + $5, $6) ON CONFLICT (id) DO UPDATE SET purge_at = excluded.purge_at, data = $6",
+    );
+    let insert = insert.bind(new.id).bind(new.kind).bind(new.app_id).bind(new.is_part_of_app).bind(new.kept_for);
+    insert.bind(encrypt_json("data", &new.data)).execute(sql).await?;
+    Ok(())
+}
+
+/// Returns what can be brought back, newest first.
+pub async fn list(sql: &mut PgConnection) -> Result<Vec<Deleted>> {
+    let rows = sqlx::query(select!("NOT is_part_of_app AND purge_at > now() ORDER BY d.deleted_at DESC"));
+    Ok(all(&rows.fetch_all(sql).await?, deleted)?)
+}
+
+/// This lock is held while an object is stopped, purged or undeleted.
+pub async fn lock(sql: &mut PgConnection, id: Uuid) -> Result<Option<Deleted>> {
+    Ok(sqlx::query(select!("id = $1 FOR UPDATE OF d"))
+        .bind(id)
+        .fetch_optional(sql)
+        .await?
+        .as_ref()
+        .map(deleted)
+        .transpose()?)
+}
+
+/// Returns the objects that have to be stopped or purged. An app that the worker is purging comes when that has ended.
+pub async fn unfinished(sql: &mut PgConnection) -> Result<Vec<Uuid>> {
+    let query = select!("(NOT is_stopped OR purge_at <= now()) AND (id <> app_id OR a.deleted_at IS NOT NULL)");
+    Ok(sqlx::query_scalar(query).fetch_all(sql).await?)
+}
+
+pub async fn mark_stopped(sql: &mut PgConnection, id: Uuid) -> Result<()> {
+    sqlx::query("UPDATE deleted_objects SET is_stopped = true WHERE id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+/// An app takes its resources with it.
+pub async fn make_due(sql: &mut PgConnection, id: Uuid) -> Result<()> {
+    sqlx::query("UPDATE deleted_objects SET purge_at = now() WHERE $1 IN (id, app_id)").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn remove(sql: &mut PgConnection, id: Uuid) -> Result<()> {
+    sqlx::query("DELETE FROM deleted_objects WHERE id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn record_early_purge(sql: &mut PgConnection, description: &str) -> Result<()> {
+    let insert = "WITH old AS (DELETE FROM early_purges WHERE purged_at < now() - interval '1 day') INSERT INTO early_purges VALUES ($1)";
+    sqlx::query(insert).bind(description).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn recent_early_purges(sql: &mut PgConnection) -> Result<Vec<String>> {
+    Ok(sqlx::query_scalar("SELECT DISTINCT description FROM early_purges WHERE purged_at > now() - interval '1 day'")
+        .fetch_all(sql)
+        .await?)
+}
+
+pub async fn hide_app(sql: &mut PgConnection, id: AppUuid) -> Result<()> {
+    let update = "WITH ended AS (DELETE FROM schedules WHERE app_id = $1)
+        UPDATE apps SET deleted_at = now(), updated_at = now(), release_id = NULL WHERE app_id = $1";
+    sqlx::query(update).bind(id).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn show_app(sql: &mut PgConnection, app: &App) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE apps SET deleted_at = NULL, updated_at = now(), name = $2, meta = $3, release_id = nullif($4, '')::uuid,
+             team = coalesce(team, 'default') WHERE app_id = $1",
+    );
+    update.bind(app.uuid()?).bind(&app.name).bind(Json(&app.meta)).bind(&app.release_id).execute(sql).await?;
+    Ok(())
+}
+
+/// The release keeps its artifacts, so nothing deletes their files.
+pub async fn hide_release(sql: &mut PgConnection, id: ReleaseUuid) -> Result<()> {
+    sqlx::query("UPDATE releases SET deleted_at = now() WHERE release_id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+/// Also stores its process types, whose services may have new names.
+pub async fn show_release(sql: &mut PgConnection, release: &Release) -> Result<()> {
+    let update = sqlx::query("UPDATE releases SET deleted_at = NULL, processes = $2 WHERE release_id = $1");
+    update.bind(release.uuid()?).bind(encrypt_json("processes", &release.processes)).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn forget_attachments(sql: &mut PgConnection, app_id: AppUuid) -> Result<()> {
+    sqlx::query("DELETE FROM app_resources WHERE app_id = $1").bind(app_id).execute(sql).await?;
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! Queries that tell how apps are doing. Each reads all the apps at once, so that a list of 500 needs no 500 queries.
+
+use std::collections::BTreeMap;
+
+use flynn_types::controller::{HistoryEntry, Processes, ReleaseStatus};
+use flynn_types::notification::{Problem, Topic};
+use flynn_types::overview::{AppHealth, AppSummary, JobCounts, TimelineEntry, TimelineKind};
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
+
+use crate::access;
+use crate::columns::{Columns as _, all};
+use crate::error::Result;
+use crate::id::AppUuid;
+
+/// Joins each job `j` that the scheduler started as a replacement with the job `p` that had ended, and says why it ended.
+macro_rules! with_predecessor {
+    ($select:literal, $rest:literal) => {
+        concat!(
+            $select,
+            " FROM job_cache j JOIN apps a USING (app_id) JOIN LATERAL (
+                SELECT cluster_id, updated_at - created_at AS lifetime,
+                  concat_ws('.', process_type, meta->>'flynn-job-number')
+                    || coalesce(' failed: ' || nullif(host_error, ''), ' exited with status ' || exit_status, ' ended') AS cause
+                FROM job_cache WHERE app_id = j.app_id AND release_id = j.release_id AND process_type = j.process_type
+                  AND created_at < j.created_at AND meta->>'flynn-job-number' IS NOT DISTINCT FROM j.meta->>'flynn-job-number'
+                ORDER BY created_at DESC LIMIT 1) p ON j.restarts > 0 ",
+            $rest
+        )
+    };
+}
+
+/// Returns the apps with a job that was restarted this often in a row, and has not yet run for long.
+pub async fn crashing(sql: &mut PgConnection, min_restarts: i32) -> Result<Vec<Problem>> {
+    // An app that crashes every few minutes has not recovered each time that it runs for one.
+    let rows = sqlx::query(with_predecessor!(
+        "SELECT DISTINCT ON (a.app_id) a.*, a.app_id::text AS subject, a.name || ' is crashing' AS title, p.cause AS detail",
+        "WHERE j.release_id = a.release_id AND a.deleted_at IS NULL AND j.restarts >= $1
+           AND j.state IN ('pending', 'blocked', 'starting', 'up')
+           AND (j.state <> 'up' OR now() - j.updated_at < greatest('1 minute',
+                CASE WHEN j.restarts > 1 THEN least(2 * p.lifetime, '10 minutes') END))
+         ORDER BY a.app_id, j.created_at DESC"
+    ));
+    problems(&rows.bind(min_restarts).fetch_all(sql).await?, Topic::AppCrashing)
+}
+
+/// Returns the apps whose last build or deployment has failed.
+pub async fn failed_deploys(sql: &mut PgConnection) -> Result<Vec<Problem>> {
+    let rows = sqlx::query(
+        "SELECT a.*, a.app_id::text AS subject, 'The last deploy of ' || a.name || ' failed' AS title, detail FROM apps a, LATERAL (
+           (SELECT finished_at, failure AS detail FROM deployments
+            WHERE app_id = a.app_id AND finished_at IS NOT NULL AND cancelled_at IS NULL ORDER BY finished_at DESC LIMIT 1)
+           UNION ALL (SELECT ended_at, nullif(error, '') FROM builds
+            WHERE app_id = a.app_id AND state IN ('succeeded', 'failed') ORDER BY created_at DESC LIMIT 1)
+           ORDER BY 1 DESC LIMIT 1) last
+         WHERE a.deleted_at IS NULL AND detail IS NOT NULL",
+    );
+    problems(&rows.fetch_all(sql).await?, Topic::DeployFailed)
+}
+
+/// Returns the schedules whose last run has failed.
+pub async fn failed_schedules(sql: &mut PgConnection) -> Result<Vec<Problem>> {
+    let rows = sqlx::query(
+        "SELECT a.*, a.app_id || '/' || s.number AS subject, reason AS detail,
+           format('The scheduled job %s of %s failed', s.number, a.name) AS title
+         FROM schedules s JOIN apps a USING (app_id), LATERAL (SELECT state, reason FROM scheduled_runs
+           WHERE app_id = s.app_id AND number = s.number AND state IN ('succeeded', 'failed') ORDER BY due_at DESC LIMIT 1) last
+         WHERE a.deleted_at IS NULL AND state = 'failed'",
+    );
+    problems(&rows.fetch_all(sql).await?, Topic::ScheduleFailed)
+}
+
+fn problems(rows: &[PgRow], topic: Topic) -> Result<Vec<Problem>> {
+    Ok(all(rows, |row| {
+        let owned = access::owned(row)?;
+        // Further lines quote the app's output, which does not belong in a chat.
+        let detail = format!("{:.500}", row.try_get::<&str, _>("detail")?.lines().next().unwrap_or_default());
+        Ok(Problem {
+            topic,
+            subject: row.try_get("subject")?,
+            app: owned.app.name,
+            team: owned.team,
+            title: row.try_get("title")?,
+            detail,
+        })
+    })?)
+}
+
+/// Returns the part of the apps' summaries that concerns releases, jobs and routes, by id.
+pub async fn summaries(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<BTreeMap<String, AppSummary>> {
+    let rows = sqlx::query(include_str!("app_summaries.sql")).bind(ids).fetch_all(&mut *sql).await?;
+    let mut summaries = BTreeMap::from_iter(all(&rows, |row| Ok((row.id("app_id")?, summary(row)?)))?);
+
+    for problem in crashing(sql, 1).await? {
+        if let Some(summary) = summaries.get_mut(&problem.subject) {
+            summary.problem = problem.detail;
+            if summary.health != AppHealth::Deploying {
+                summary.health = AppHealth::Crashing;
+            }
+        }
+    }
+    Ok(summaries)
+}
+
+fn summary(row: &PgRow) -> sqlx::Result<AppSummary> {
+    let (desired, running): (Processes, Processes) = (row.json("desired")?, row.json("running")?);
+    let mut processes = BTreeMap::new();
+    for kind in row.try_get::<Vec<String>, _>("process_types")? {
+        let [desired, running] = [&desired, &running].map(|counts| counts.get(&kind).copied().unwrap_or_default());
+        processes.insert(kind, JobCounts { desired, running });
+    }
+
+    let health = if row.try_get("is_deploying")? {
+        AppHealth::Deploying
+    } else if row.try_get("is_building")? {
+        AppHealth::Building
+    } else if !row.try_get("has_code")? {
+        AppHealth::Empty
+    } else if processes.values().all(|counts| counts.desired == 0) {
+        AppHealth::Stopped
+    } else if processes.values().any(|counts| counts.running < counts.desired) {
+        AppHealth::Starting
+    } else {
+        AppHealth::Healthy
+    };
+
+    let release = row.optional_id("release_id")?;
+    let last_deploy = HistoryEntry {
+        number: row.or_default("number")?,
+        release_id: release.clone(),
+        description: row.or_default("description")?,
+        status: ReleaseStatus::Current,
+        author: row.or_default("author")?,
+        created_at: row.time("deployed_at")?,
+    };
+    Ok(AppSummary {
+        health,
+        problem: row.or_default("blocked_by")?,
+        url: row.or_default("url")?,
+        release,
+        processes,
+        last_deploy: Some(last_deploy).filter(|entry| entry.number > 0),
+        ..AppSummary::default()
+    })
+}
+
+/// Returns an app's last crashes.
+pub async fn crashes(sql: &mut PgConnection, app_id: AppUuid, count: i64) -> Result<Vec<TimelineEntry>> {
+    let rows = sqlx::query(with_predecessor!(
+        "SELECT j.created_at, 'crash' AS kind, p.cause AS text, '' AS author, p.cluster_id AS object_id",
+        "WHERE j.app_id = $1 ORDER BY j.created_at DESC LIMIT $2"
+    ));
+    Ok(all(&rows.bind(app_id).bind(count).fetch_all(sql).await?, timeline_entry)?)
+}
+
+/// Returns the last changes in an app's audit log, except for those that its history and its builds show.
+pub async fn changes(sql: &mut PgConnection, app_id: AppUuid, count: i64) -> Result<Vec<TimelineEntry>> {
+    let rows = sqlx::query(
+        "SELECT created_at, CASE WHEN request LIKE '%/restart' THEN 'restart' ELSE 'change' END AS kind, description AS text,
+           actor AS author, '' AS object_id
+         FROM audit_log WHERE app_id = $1 AND kind = 'change' AND token <> 'gitreceive'
+           AND request !~ ' (/releases|/apps/[^/]+/(deploy|release|builds|jobs/[^/]+/attach))$'
+         ORDER BY created_at DESC LIMIT $2",
+    );
+    Ok(all(&rows.bind(app_id).bind(count).fetch_all(sql).await?, timeline_entry)?)
+}
+
+fn timeline_entry(row: &PgRow) -> sqlx::Result<TimelineEntry> {
+    let kind = row.parsed("kind")?;
+    Ok(TimelineEntry {
+        time: row.time("created_at")?.unwrap_or_default(),
+        kind,
+        text: row.try_get("text")?,
+        author: row.try_get("author")?,
+        is_failure: kind == TimelineKind::Crash,
+        object_id: row.try_get("object_id")?,
+    })
+}

@@ -1,0 +1,61 @@
+//! `invitations`.
+
+use flynn_types::access::Invitation;
+use flynn_types::secret::Secret;
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row as _};
+
+use crate::columns::{Columns as _, all};
+use crate::error::Result;
+use crate::grant::Target;
+use crate::id::{AppUuid, parse_uuid};
+use crate::token;
+
+fn invitation(row: &PgRow) -> sqlx::Result<Invitation> {
+    Ok(Invitation {
+        id: row.id("id")?,
+        email: row.try_get("email")?,
+        is_admin: row.try_get("is_admin")?,
+        is_reset: row.try_get("is_reset")?,
+        role: row.parsed("role")?,
+        team: row.or_default("team")?,
+        app: row.or_default("app")?,
+        invited_by: row.try_get("invited_by")?,
+        expires_at: row.time("expires_at")?,
+        url: String::new(),
+    })
+}
+
+/// Returns the open invitations, or the one with a secret.
+pub async fn list(sql: &mut PgConnection, secret: Option<&Secret>) -> Result<Vec<Invitation>> {
+    let rows = sqlx::query(
+        "SELECT i.*, a.name AS app FROM invitations i LEFT JOIN apps a USING (app_id)
+         WHERE expires_at > now() AND a.deleted_at IS NULL AND hash = coalesce($1, hash) ORDER BY expires_at",
+    );
+    Ok(all(&rows.bind(secret.map(token::hash)).fetch_all(sql).await?, invitation)?)
+}
+
+/// Replaces an earlier invitation of the same person to the same team or app.
+pub async fn insert(sql: &mut PgConnection, new: &Invitation, target: Option<&Target>) -> Result<Secret> {
+    let secret = token::new_secret();
+    let (team, app_id) = target.map(Target::columns).unwrap_or_default();
+    let insert = sqlx::query(
+        "WITH replaced AS (DELETE FROM invitations WHERE (email, team, app_id) IS NOT DISTINCT FROM ($2, $6, $7))
+         INSERT INTO invitations (hash, email, is_admin, is_reset, role, team, app_id, invited_by, expires_at)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, now() + interval '7 days')",
+    );
+    let insert = insert.bind(token::hash(&secret)).bind(&new.email).bind(new.is_admin).bind(new.is_reset);
+    insert.bind(new.role.as_str()).bind(team).bind(app_id).bind(&new.invited_by).execute(sql).await?;
+    Ok(secret)
+}
+
+/// Returns `false` if another request was first.
+pub async fn delete(sql: &mut PgConnection, id: &str) -> Result<bool> {
+    Ok(sqlx::query("DELETE FROM invitations WHERE id = $1").bind(parse_uuid(id)?).execute(sql).await?.rows_affected()
+        > 0)
+}
+
+pub async fn delete_of_app(sql: &mut PgConnection, id: AppUuid) -> Result<()> {
+    sqlx::query("DELETE FROM invitations WHERE app_id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
