@@ -74,6 +74,17 @@ impl NewEvent {
         self.unique_id = Some(unique_id);
         self
     }
+
+    /// Writes the event without a [`Change`]. Call this last in a transaction: it takes the lock that orders events.
+    pub async fn insert(self, sql: &mut PgConnection) -> sqlx::Result<()> {
+        let insert = sqlx::query(
+            "INSERT INTO events (app_id, object_type, object_id, unique_id, data, op, author)
+             VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (unique_id) DO NOTHING",
+        );
+        let insert = insert.bind(self.app_id).bind(self.kind.as_str()).bind(self.object_id);
+        let insert = insert.bind(self.unique_id).bind(self.data).bind(self.op.map(Op::as_str));
+        insert.bind(draft::author()).execute(sql).await.map(drop)
+    }
 }
 
 /// A transaction. Its events are written at its very end: their ids are drawn under a lock that is held until it is
@@ -106,13 +117,7 @@ impl Change {
     pub async fn commit(mut self) -> Result<()> {
         write_with_change(&mut self.transaction).await?;
         for event in self.events {
-            let insert = sqlx::query(
-                "INSERT INTO events (app_id, object_type, object_id, unique_id, data, op, author)
-                 VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (unique_id) DO NOTHING",
-            );
-            let insert = insert.bind(event.app_id).bind(event.kind.as_str()).bind(event.object_id);
-            let insert = insert.bind(event.unique_id).bind(event.data).bind(event.op.map(Op::as_str));
-            insert.bind(draft::author()).execute(&mut *self.transaction).await?;
+            event.insert(&mut self.transaction).await?;
         }
         self.transaction.commit().await?;
 

@@ -59,11 +59,20 @@ pub async fn insert_migration(sql: &mut PgConnection, new: &DomainMigration) -> 
     let insert = insert.bind(Uuid::new_v4()).bind(&new.old_domain).bind(&new.domain);
     let insert = insert.bind(new.old_tls_cert.as_ref().map(|certificate| encrypt_json("old_tls_cert", certificate)));
     let insert = insert.bind(new.tls_cert.as_ref().map(|certificate| encrypt_json("tls_cert", certificate)));
-    let row = insert.fetch_one(sql).await?;
+    Ok(migration(&insert.fetch_one(sql).await?)?)
+}
+
+/// Returns `None` if the migration has finished, so that it never runs twice.
+pub async fn unfinished_migration(sql: &mut PgConnection, id: Uuid) -> Result<Option<DomainMigration>> {
+    let query = sqlx::query("SELECT * FROM domain_migrations WHERE migration_id = $1 AND finished_at IS NULL");
+    Ok(query.bind(id).fetch_optional(sql).await?.as_ref().map(migration).transpose()?)
+}
+
+fn migration(row: &PgRow) -> sqlx::Result<DomainMigration> {
     Ok(DomainMigration {
         id: row.id("migration_id")?,
-        old_tls_cert: decrypt_json(&row, "old_tls_cert")?,
-        tls_cert: decrypt_json(&row, "tls_cert")?,
+        old_tls_cert: decrypt_json(row, "old_tls_cert")?,
+        tls_cert: decrypt_json(row, "tls_cert")?,
         old_domain: row.try_get("old_domain")?,
         domain: row.try_get("domain")?,
         created_at: row.time("created_at")?,

@@ -85,8 +85,12 @@ pub async fn is_in_progress(sql: &mut PgConnection, id: DeploymentUuid, app_id: 
     Ok(found.bind(id).bind(app_id).fetch_optional(sql).await?.is_some())
 }
 
-/// Whether a deployment of the app is running or being rolled back.
+/// Returns the deployment of the app that is running or being rolled back.
+pub async fn unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<Option<DeploymentUuid>> {
+    let query = "SELECT deployment_id FROM deployments WHERE app_id = $1 AND finished_at IS NULL LIMIT 1";
+    Ok(sqlx::query_scalar(query).bind(app_id).fetch_optional(sql).await?)
+}
+
 pub async fn has_unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<bool> {
-    let query = "SELECT EXISTS (SELECT FROM deployments WHERE app_id = $1 AND finished_at IS NULL)";
-    Ok(sqlx::query_scalar(query).bind(app_id).fetch_one(sql).await?)
+    Ok(unfinished(sql, app_id).await?.is_some())
 }

@@ -45,6 +45,17 @@ impl From<Error> for std::io::Error {
     }
 }
 
+/// The worker has no client to answer, so it retries every failed query alike.
+impl From<Error> for sqlx::Error {
+    fn from(err: Error) -> Self {
+        match err {
+            Error::Database(err) => err,
+            Error::NotFound | Error::Concealed => Self::RowNotFound,
+            Error::Api(err) => Self::Decode(err.into()),
+        }
+    }
+}
+
 /// Returns a 400 error for a field.
 pub fn invalid(field: &str, text: impl AsRef<str>) -> Error {
     ApiError::validation(field, text.as_ref()).into()
@@ -111,7 +122,7 @@ fn from_database_error(error: &sqlx::Error) -> ApiError {
         "40001" | "40P01" | "25006" | "25P03" | "55P03" | "57014" => {
             ApiError::unavailable(format!("the database is not ready: {message}"))
         }
-        // The connection is older than a schema change (`database::SchemaChange`).
+        // The connection is older than a schema change (`SchemaChange`).
         "0A000" if message.contains("cached plan") => ApiError::unavailable("the database's schema has just changed"),
         // The server is out of resources, is shutting down or starting, or has an I/O error.
         code if ["53", "57P", "58"].iter().any(|class| code.starts_with(class)) => {

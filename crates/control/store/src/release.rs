@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use flynn_catalogue::Catalogue;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::access::WithAuthor;
+use flynn_types::controller::ProcessType;
 use flynn_types::controller::{App, Release};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
@@ -71,6 +72,13 @@ pub async fn get_including_deleted(sql: &mut PgConnection, id: ReleaseUuid) -> R
 
 pub async fn get_all_including_deleted(sql: &mut PgConnection, ids: &[ReleaseUuid]) -> Result<Vec<Release>> {
     Ok(all(&sqlx::query(select!("release_id = ANY($1)")).bind(ids).fetch_all(sql).await?, release)?)
+}
+
+/// Returns a release's process types without decrypting their variables, so that no deployment depends on the cluster's key.
+pub async fn process_types(sql: &mut PgConnection, id: ReleaseUuid) -> Result<BTreeMap<String, ProcessType>> {
+    let query = "SELECT processes FROM releases WHERE release_id = $1 AND jsonb_typeof(processes) = 'object'";
+    let found = sqlx::query_scalar::<_, Json<_>>(query).bind(id).fetch_optional(sql).await?;
+    Ok(found.unwrap_or_default().0)
 }
 
 pub async fn list(sql: &mut PgConnection) -> Result<Vec<Release>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flynn_types::controller::{EventType, JobState};
 use sqlx::{PgConnection, PgPool};
-use tracing::{debug, info};
+use tracing::{info, warn};
 use uuid::Uuid;
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
@@ -55,7 +55,7 @@ pub(crate) async fn run(pool: PgPool) {
         match prune(&pool, RetentionPolicy::default()).await {
             Ok(0) => {}
             Ok(rows) => info!(rows, "pruned old jobs, events and deployments"),
-            Err(err) => debug!(%err, "cannot prune old history"),
+            Err(err) => warn!(%err, "cannot prune old history"),
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! [`serve`] runs jobs from the queue in the controller's database, several at a time, and serves a health endpoint. It
 //! changes apps, formations and releases through the controller's API, like any client. It uses the database directly
-//! to read them, and to write events, deployment results and the queue.
+//! to read them, and to write events, deployment results and the queue. It shares `flynn-store` with the controller, and has
+//! queries of its own only for the queue, for following a deployment, and for cleaning up.
 //!
 //! **Invariant:** one worker at a time runs a job, and it acts only under a valid lease.
 //! **Invariant:** the planners and the state machine in [`deploy`] use no clock, socket or database.
@@ -31,7 +32,6 @@
 mod deletion;
 pub mod deploy;
 mod domain_migration;
-mod event_writer;
 mod history_retention;
 mod queue;
 mod server;

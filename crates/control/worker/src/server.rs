@@ -28,8 +28,8 @@ use crate::{Context, history_retention};
 pub const SLOTS: usize = 10;
 /// Limits job classes that wait for other jobs, which need slots too.
 const CLASS_LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
-/// The controller's migration that this version needs.
-const REQUIRED_MIGRATION: i64 = 1020;
+/// The controller's migration that this version needs: it gives events their author.
+const REQUIRED_MIGRATION: i64 = 1040;
 /// How often to check whether the controller has migrated the database.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of the health check's query.

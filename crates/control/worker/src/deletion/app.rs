@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use flynn_catalogue::Component;
 use flynn_http::Client;
+use flynn_store::{self as store, AppUuid, NewEvent};
 use flynn_types::controller::{AppDeletion, AppDeletionEvent, EventType};
 use flynn_types::id::AppId;
 use flynn_types::router::RouteKind;
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 
 use super::{DeletionError, delete_file};
 use crate::Context;
-use crate::event_writer::{self, NewEvent};
 use crate::queue::{JobOutcome, Lease};
 
 /// How long to wait for the files of the app's releases to be deleted. Their deletion continues after the timeout.
@@ -52,7 +52,7 @@ pub(crate) async fn run(context: &Context, app: String, lease: &Lease) -> JobOut
 
 fn event(deletion: &AppDeletion, error: String) -> NewEvent {
     let data = AppDeletionEvent { app_deletion: Some(deletion.clone()), error };
-    NewEvent::new(EventType::AppDeletion, &deletion.app_id, &data).app(&AppId::new(&deletion.app_id))
+    NewEvent::new(EventType::AppDeletion, &deletion.app_id, &data).app_str(&deletion.app_id)
 }
 
 /// Records each deleted object in `deleted`, so that a failure can report the progress.
@@ -146,17 +146,17 @@ async fn wait_until_files_deleted(pool: &PgPool, app: &AppId) -> Result<(), Dele
 /// Marks the app as deleted, deletes the job and writes the event, in one transaction.
 async fn mark_deleted(context: &Context, lease: &Lease, app: &AppId, event: NewEvent) -> Result<(), DeletionError> {
     let mut transaction = context.pool.begin().await?;
-    let mark = [
-        "UPDATE apps SET deleted_at = now(), updated_at = now() WHERE app_id = $1 AND deleted_at IS NULL",
+    let id = AppUuid::parse(app.as_str())?;
+    store::deleted::hide_app(&mut transaction, id).await?;
+    store::deleted::forget_attachments(&mut transaction, id).await?;
+
+    let stop = sqlx::query(
         "UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL
-            WHERE app_id = $1 AND deleted_at IS NULL",
-        "DELETE FROM app_resources WHERE app_id = $1",
-        "DELETE FROM schedules WHERE app_id = $1",
-    ];
-    for statement in mark {
-        sqlx::query(statement).bind(app.uuid()).execute(&mut *transaction).await?;
-    }
+         WHERE app_id = $1 AND deleted_at IS NULL",
+    );
+    stop.bind(id).execute(&mut *transaction).await?;
+
     lease.finish_in(&mut transaction).await?;
-    event_writer::insert(&mut transaction, event).await?;
+    event.insert(&mut transaction).await?;
     Ok(transaction.commit().await?)
 }

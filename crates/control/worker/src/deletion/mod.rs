@@ -9,9 +9,9 @@ pub(crate) use old_releases::run as old_releases;
 pub(crate) use release_files::run as release_files;
 
 use flynn_controller_client::ClientError;
+use flynn_store::{self as store, NewEvent};
 
 use crate::Context;
-use crate::event_writer::{self, NewEvent};
 use crate::queue::{JobOutcome, Lease, LeaseError};
 
 #[derive(Debug, thiserror::Error)]
@@ -26,13 +26,19 @@ enum DeletionError {
     Lease(#[from] LeaseError),
 }
 
+impl From<store::Error> for DeletionError {
+    fn from(err: store::Error) -> Self {
+        Self::Database(err.into())
+    }
+}
+
 impl DeletionError {
     /// Writes an event for this failed attempt and returns the job's outcome.
     async fn report(self, context: &Context, event: impl FnOnce(String) -> NewEvent) -> JobOutcome {
         if matches!(self, Self::Lease(LeaseError::Lost)) {
             return JobOutcome::Lost;
         }
-        let insert = async { event_writer::insert(&mut *context.pool.acquire().await?, event(self.to_string())).await };
+        let insert = async { event(self.to_string()).insert(&mut *context.pool.acquire().await?).await };
         if let Err(err) = insert.await {
             tracing::debug!(%err, "cannot write the failure event");
         }
@@ -44,7 +50,7 @@ impl DeletionError {
 async fn finish_with_event(context: &Context, lease: &Lease, event: NewEvent) -> Result<(), LeaseError> {
     let mut transaction = context.pool.begin().await?;
     lease.finish_in(&mut transaction).await?;
-    event_writer::insert(&mut transaction, event).await?;
+    event.insert(&mut transaction).await?;
     Ok(transaction.commit().await?)
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use flynn_store::NewEvent;
 use flynn_types::controller::{AppGarbageCollection, AppGarbageCollectionEvent, EventType, app_meta};
 use flynn_types::id::{AppId, ReleaseId};
 use sqlx::PgPool;
@@ -9,7 +10,6 @@ use uuid::Uuid;
 
 use super::{DeletionError, finish_with_event};
 use crate::Context;
-use crate::event_writer::NewEvent;
 use crate::queue::{JobOutcome, Lease};
 
 /// A release that garbage collection may delete.
@@ -46,7 +46,7 @@ pub(crate) async fn run(context: &Context, app: AppId, lease: &Lease) -> JobOutc
     let event = |deleted: Vec<String>, error: String| {
         let collection = AppGarbageCollection { app_id: app.to_string(), deleted_releases: Some(deleted) };
         let data = AppGarbageCollectionEvent { app_garbage_collection: Some(collection), error };
-        NewEvent::new(EventType::AppGarbageCollection, app.as_str(), &data).app(&app)
+        NewEvent::new(EventType::AppGarbageCollection, app.as_str(), &data).app_str(app.as_str())
     };
     match collect(context, lease, &app, &event).await {
         Ok(outcome) => outcome,

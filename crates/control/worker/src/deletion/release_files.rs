@@ -1,11 +1,11 @@
 //! Deletes the files that only a deleted release or a finished build used.
 
 use flynn_database::tasks::ReleaseCleanup;
+use flynn_store::NewEvent;
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
 
 use super::{DeletionError, delete_file, finish_with_event};
 use crate::Context;
-use crate::event_writer::NewEvent;
 use crate::queue::{JobOutcome, Lease};
 
 pub(crate) async fn run(context: &Context, arguments: ReleaseCleanup, lease: &Lease) -> JobOutcome {
@@ -17,7 +17,7 @@ pub(crate) async fn run(context: &Context, arguments: ReleaseCleanup, lease: &Le
             deleted_files: Some(files),
         };
         let data = ReleaseDeletionEvent { release_deletion: Some(deletion), error };
-        NewEvent::new(EventType::ReleaseDeletion, arguments.release.as_str(), &data).app(&arguments.app)
+        NewEvent::new(EventType::ReleaseDeletion, arguments.release.as_str(), &data).app_str(arguments.app.as_str())
     };
     let deleted = async {
         let files = arguments.files.clone().unwrap_or_default();

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use flynn_database::tasks::{Start, Task};
-use flynn_types::controller::{DeploymentEvent, DeploymentStatus, EventType, ProcessType, Processes, Strategy, Tags};
+use flynn_store::{self as store, AppUuid, JobUuid, NewEvent, Op, ReleaseUuid};
+use flynn_types::controller::{
+    DeploymentEvent, DeploymentStatus, EventType, JobState, ProcessType, Processes, Strategy, Tags,
+};
 use flynn_types::id::{AppId, DeploymentId, JobId, ReleaseId};
 use serde_json::value::RawValue;
 use sqlx::types::Json;
@@ -15,7 +18,6 @@ use uuid::Uuid;
 use super::database_rollout_planner::Database;
 use super::rollout_planner::{Formation, ObservedState, Plan, Release, Rollout};
 use super::state_machine::Outcome;
-use crate::event_writer::{self, NewEvent};
 use crate::queue::{Lease, LeaseError, sanitize_text};
 
 /// The number of events read per query.
@@ -63,7 +65,7 @@ impl Deployment {
         let app_id = self.app.to_string();
         let deployment_id = self.id.to_string();
         let data = DeploymentEvent { app_id, deployment_id, release_id, status: Some(status), ..data };
-        NewEvent::new(EventType::Deployment, &data.deployment_id, &data).app(&self.app).update()
+        NewEvent::new(EventType::Deployment, &data.deployment_id, &data).app_str(self.app.as_str()).op(Op::Update)
     }
 
     pub(super) fn release_id(&self, release: Release) -> Option<&ReleaseId> {
@@ -133,30 +135,30 @@ pub(super) async fn types_with_volumes(
     release: Option<&ReleaseId>,
     omni: bool,
 ) -> Result<BTreeSet<String>, sqlx::Error> {
-    let query = sqlx::query_scalar::<_, Json<BTreeMap<String, ProcessType>>>(
-        "SELECT processes FROM releases WHERE release_id = $1 AND jsonb_typeof(processes) = 'object'",
-    );
-    let processes = query.bind(release.and_then(ReleaseId::uuid)).fetch_optional(pool).await?.unwrap_or_default().0;
-    let keeps_data = |process: &ProcessType| match &process.volumes[..] {
-        [] => process.deprecated_data,
-        volumes => volumes.iter().any(|volume| !volume.delete_on_stop),
-    };
-    Ok(processes
-        .into_iter()
-        .filter(|(_, process)| process.omni == omni && keeps_data(process))
-        .map(|(kind, _)| kind)
-        .collect())
+    let Some(release) = release else { return Ok(BTreeSet::new()) };
+
+    let mut kinds = BTreeSet::new();
+    for (kind, process) in process_types(pool, release).await? {
+        let keeps_data = match &process.volumes[..] {
+            [] => process.deprecated_data,
+            volumes => volumes.iter().any(|volume| !volume.delete_on_stop),
+        };
+        if keeps_data && process.omni == omni {
+            kinds.insert(kind);
+        }
+    }
+    Ok(kinds)
 }
 
 /// Returns the types that have volumes in every release of the app.
 pub(super) async fn types_with_mounts(pool: &PgPool, app: &AppId) -> Result<Vec<String>, sqlx::Error> {
-    sqlx::query_scalar("SELECT job_type FROM volume_mounts WHERE app_id = $1").bind(app.uuid()).fetch_all(pool).await
+    let mounts = store::volume_mount::of_apps(&mut *pool.acquire().await?, &[AppUuid::parse(app.as_str())?]).await?;
+    Ok(mounts.into_iter().map(|(_, mount)| mount.job_type).collect())
 }
 
 pub(super) async fn app_meta(pool: &PgPool, app: &AppId) -> Result<BTreeMap<String, String>, sqlx::Error> {
-    let query =
-        sqlx::query_scalar::<_, Json<_>>("SELECT meta FROM apps WHERE app_id = $1 AND jsonb_typeof(meta) = 'object'");
-    Ok(query.bind(app.uuid()).fetch_optional(pool).await?.unwrap_or_default().0)
+    let mut apps = store::app::get_all(&mut *pool.acquire().await?, &[AppUuid::parse(app.as_str())?]).await?;
+    Ok(apps.pop().unwrap_or_default().meta)
 }
 
 /// A process type of a release.
@@ -165,21 +167,20 @@ pub(super) async fn process(
     release: &ReleaseId,
     kind: &str,
 ) -> Result<Option<ProcessType>, sqlx::Error> {
-    let query = sqlx::query_scalar::<_, Option<Json<ProcessType>>>(
-        "SELECT processes->$2 FROM releases WHERE release_id = $1 AND jsonb_typeof(processes->$2) = 'object'",
-    );
-    let row = query.bind(release.uuid()).bind(kind).fetch_optional(pool).await?;
-    Ok(row.flatten().map(|process| process.0))
+    Ok(process_types(pool, release).await?.remove(kind))
+}
+
+async fn process_types(pool: &PgPool, release: &ReleaseId) -> Result<BTreeMap<String, ProcessType>, sqlx::Error> {
+    Ok(store::release::process_types(&mut *pool.acquire().await?, ReleaseUuid::parse(release.as_str())?).await?)
 }
 
 /// Describes how a job exited. Returns `None` if it has not.
 pub(super) async fn exit_reason(pool: &PgPool, job: &JobId) -> Result<Option<String>, sqlx::Error> {
-    let query = sqlx::query_as::<_, (Option<String>, Option<i32>)>(
-        "SELECT host_error, exit_status FROM job_cache
-         WHERE job_id = $1 AND state IN ('down', 'crashed', 'failed')",
-    );
-    let row = query.bind(job.uuid()).fetch_optional(pool).await?;
-    Ok(row.map(|(error, status)| match (error, status) {
+    let Some(id) = job.uuid().map(JobUuid) else { return Ok(None) };
+    let job = store::job::find(&mut *pool.acquire().await?, id).await?;
+    let Some(job) = job.filter(|job| job.state.is_some_and(JobState::is_terminal)) else { return Ok(None) };
+
+    Ok(Some(match (job.host_error, job.exit_status) {
         (Some(error), _) => error,
         (None, Some(status)) => format!("it exited with status {status}"),
         (None, None) => "it ended".into(),
@@ -193,7 +194,7 @@ pub(super) async fn report_progress(
     event: DeploymentEvent,
 ) -> Result<(), sqlx::Error> {
     let event = deployment.event(DeploymentStatus::Running, event);
-    event_writer::insert(&mut *pool.acquire().await?, event).await
+    event.insert(&mut *pool.acquire().await?).await
 }
 
 /// Returns the counts that are above zero.
@@ -347,7 +348,7 @@ pub(super) async fn finish(
             Task::garbage_collection(&deployment.app).enqueue(&mut transaction, Start::Now).await?;
         }
         let event = deployment.event(status, DeploymentEvent { error, ..DeploymentEvent::default() });
-        event_writer::insert(&mut transaction, event).await?;
+        event.insert(&mut transaction).await?;
     }
     Ok(transaction.commit().await?)
 }

@@ -7,13 +7,13 @@ mod redeploy_system_apps;
 use flynn_certificate::CertificateError;
 use flynn_controller_client::ClientError;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_store::{self as store, NewEvent, Op};
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
-use sqlx::{PgPool, Row as _};
+use sqlx::PgPool;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::Context;
-use crate::event_writer::{self, NewEvent};
 use crate::queue::{JobOutcome, Lease, LeaseError};
 
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +34,12 @@ enum MigrationError {
     Lease(#[from] LeaseError),
 }
 
+impl From<store::Error> for MigrationError {
+    fn from(err: store::Error) -> Self {
+        Self::Database(err.into())
+    }
+}
+
 /// Runs a migration until it finishes or another worker has to take over.
 pub(crate) async fn run(context: &Context, id: &str, lease: &Lease, stop: &CancellationToken) -> JobOutcome {
     let Ok(id) = id.parse::<Uuid>() else { return JobOutcome::Done };
@@ -50,7 +56,7 @@ pub(crate) async fn run(context: &Context, id: &str, lease: &Lease, stop: &Cance
         Err(failure) => {
             let text = failure.to_string();
             let event = event(&migration, text.clone());
-            let insert = async { event_writer::insert(&mut *context.pool.acquire().await?, event).await };
+            let insert = async { event.insert(&mut *context.pool.acquire().await?).await };
             if let Err(err) = insert.await {
                 tracing::debug!(%err, "cannot write the failure event");
             }
@@ -115,26 +121,12 @@ impl Migrator<'_> {
             "UPDATE domain_migrations SET finished_at = now() WHERE migration_id = $1 RETURNING finished_at",
         );
         migration.finished_at = Some(update.bind(id).fetch_one(&mut *transaction).await?.into());
-        event_writer::insert(&mut transaction, event(&migration, String::new()).update()).await?;
+        event(&migration, String::new()).op(Op::Update).insert(&mut transaction).await?;
         Ok(transaction.commit().await?)
     }
 }
 
 /// Loads a migration. Returns `None` if it has finished.
 async fn load_unfinished(pool: &PgPool, id: Uuid) -> Result<Option<DomainMigration>, sqlx::Error> {
-    let query = sqlx::query(
-        "SELECT old_domain, domain, old_tls_cert, tls_cert, created_at FROM domain_migrations
-         WHERE migration_id = $1 AND finished_at IS NULL",
-    );
-    let Some(row) = query.bind(id).fetch_optional(pool).await? else { return Ok(None) };
-    let created_at: Option<chrono::DateTime<chrono::Utc>> = row.try_get("created_at")?;
-    Ok(Some(DomainMigration {
-        id: id.to_string(),
-        old_tls_cert: decrypt_json(&row, "old_tls_cert")?,
-        tls_cert: decrypt_json(&row, "tls_cert")?,
-        old_domain: row.try_get("old_domain")?,
-        domain: row.try_get("domain")?,
-        created_at: created_at.map(Into::into),
-        finished_at: None,
-    }))
+    Ok(store::cluster::unfinished_migration(&mut *pool.acquire().await?, id).await?)
 }

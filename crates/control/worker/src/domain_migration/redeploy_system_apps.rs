@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flynn_controller_client::ClientError;
+use flynn_store::{self as store, AppUuid};
 use flynn_tasks::Backoff;
 use flynn_types::controller::{DeploymentEvent, Release, TlsCert};
 use flynn_types::id::{AppId, DeploymentId, ReleaseId};
@@ -118,10 +119,9 @@ impl Migrator<'_> {
     }
 
     async fn unfinished_deployment(&self, app: &AppId) -> Result<Option<DeploymentId>, MigrationError> {
-        let query = sqlx::query_scalar::<_, Uuid>(
-            "SELECT deployment_id FROM deployments WHERE app_id = $1::uuid AND finished_at IS NULL LIMIT 1",
-        );
-        Ok(query.bind(app.as_str()).fetch_optional(&self.context.pool).await?.map(DeploymentId::from))
+        let sql = &mut *self.context.pool.acquire().await?;
+        let found = store::deployment::unfinished(sql, AppUuid::parse(app.as_str())?).await?;
+        Ok(found.map(|id| DeploymentId::from(id.0)))
     }
 
     /// Waits until a deployment finishes. Returns the reason if it failed.
