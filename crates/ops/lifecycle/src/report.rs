@@ -3,6 +3,7 @@
 mod advice;
 mod records;
 mod render;
+mod tasks;
 
 use chrono::{DateTime, Utc};
 use flynn_cluster_client::Host;
@@ -21,6 +22,7 @@ use crate::database::{Database, POSTGRES};
 use crate::lifecycle::QUERY_TIMEOUT;
 use crate::{Lifecycle, LifecycleError};
 use records::Records;
+use tasks::TaskRow;
 
 /// The controller reads its JSON as a `flynn_types::report::ClusterReport`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -39,6 +41,8 @@ pub struct Report {
     backups_stay_on_hosts: bool,
     /// After this time, no new server can be installed from the bundle that the hosts last saw.
     release_signed_until: Option<DateTime<Utc>>,
+    /// The controller's background tasks. Empty while no controller answers, or all are of an earlier version.
+    tasks: Vec<TaskRow>,
     /// Drains, patches and updates.
     activities: Vec<String>,
     warnings: Vec<Warning>,
@@ -74,13 +78,14 @@ impl Lifecycle {
             tokio::time::timeout(QUERY_TIMEOUT, Records::read(self.cluster.controller().await.ok()?)).await.ok()?
         };
         let database = Database::observe(&self.cluster.discoverd, POSTGRES, POSTGRES);
-        let (hosts, database, health, records, usages, releases) = tokio::join!(
+        let (hosts, database, health, records, usages, releases, tasks) = tokio::join!(
             join_all(hosts),
             database,
             self.cluster.check_health(),
             records,
             self.usages(),
-            self.cluster.releases()
+            self.cluster.releases(),
+            tasks::read(&self.cluster.discoverd)
         );
 
         let mut report = Report { healthy: health.is_ok(), ..Report::default() };
@@ -129,6 +134,7 @@ impl Lifecycle {
             Some(records) => report.add_records(records, Utc::now()),
             None => report.warn_of_controller(),
         }
+        report.add_tasks(tasks, Utc::now());
 
         // Only a host may ask for the releases, so the status page does without them.
         report.release_signed_until = releases?.into_values().flatten().filter_map(|host| host.signed_until).max();

@@ -39,6 +39,7 @@ impl Display for Report {
         if let Some(until) = self.release_signed_until {
             writeln!(f, "Release signed until: {}", until.date_naive())?;
         }
+        self.write_tasks(f)?;
         self.activities.iter().try_for_each(|activity| writeln!(f, "Under way: {activity}"))?;
         self.warnings.iter().try_for_each(|it| writeln!(f, "warning: {}\n  to fix it: {}", it.problem, it.remedy))
     }
