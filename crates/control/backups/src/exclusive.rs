@@ -9,5 +9,5 @@ pub(crate) async fn exclusively(api: &ApiState, lock: &str, work: impl Future<Ou
     if !flynn_instances::is_bootstrapped(api).await? {
         return Ok(Outcome::Done);
     }
-    Lock::new(flynn_instances::LOCK_CLASS, lock).run(&api.pool, work).await
+    Lock::new(flynn_instances::LOCK_CLASS, lock).run(&api.pool, Box::pin(work)).await
 }

@@ -1,8 +1,9 @@
-//! Writes the entries of the audit log that no transaction carries, and those of revealed secrets.
+//! Collects the entry of the audit log while a request is handled.
 //!
-//! Rules and handlers describe the current request by the functions of this module. Outside of a request, these do nothing.
+//! Rules and handlers describe the request by the functions of this module, which do nothing outside of a request. The request's
+//! first transaction writes the entry. This module writes the others: refusals, revealed secrets, and changes without a transaction.
 
-pub use flynn_store::draft::{Draft, author, collect, concerns_team, describe, mark_harmless, refuse, with};
+pub use flynn_store::draft::{Draft, author, concerns_team, describe, mark_harmless, refuse, with};
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -12,7 +13,7 @@ use axum::extract::{ConnectInfo, Request};
 use axum::response::Response;
 use flynn_store as store;
 use flynn_store::access::OwnedApp;
-use flynn_store::{AppUuid, Result};
+use flynn_store::{AppUuid, Result, draft};
 use flynn_types::access::{AuditEntry, AuditKind};
 use flynn_types::error::{ApiError, with_causes};
 use tracing::warn;
@@ -38,7 +39,7 @@ impl Recording {
 
     /// Handles the request. Afterwards, records a refusal, or a change that had no transaction, such as a one-off job.
     pub async fn record(self, api: &ApiState, handling: impl Future<Output = Response>) -> Response {
-        let (response, draft) = collect(self.0, handling).await;
+        let (response, draft) = draft::collect(self.0, handling).await;
 
         let is_due = match draft.entry.kind {
             AuditKind::Refusal => draft.is_authenticated || api.refusals.admits(),
@@ -68,7 +69,7 @@ pub async fn as_cluster_key<T>(
     let draft = Draft { entry, is_due: true, is_authenticated: true, ..Draft::default() };
 
     // A database whose host is down never responds, and a background task has no other timeout.
-    let ended = tokio::time::timeout(api.config.request_timeout, collect(draft, rule)).await;
+    let ended = tokio::time::timeout(api.config.request_timeout, draft::collect(draft, rule)).await;
     let (result, _) = ended.map_err(|_| ApiError::unavailable("the database does not answer"))?;
     result
 }

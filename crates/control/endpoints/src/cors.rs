@@ -1,4 +1,7 @@
 //! Cross-origin resource sharing (CORS) for browsers.
+//!
+//! `tower-http` would change the responses: it answers every `OPTIONS` request, also one from a refused origin, and it splits these
+//! headers between preflights and other responses.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderMap};

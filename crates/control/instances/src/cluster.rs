@@ -6,13 +6,19 @@ use flynn_http::ClientError;
 use flynn_store::{Error, Result};
 use flynn_types::error::ApiError;
 
+/// The class of the locks of instances, and of those of backups. Earlier releases use it too.
+pub const LOCK_CLASS: &str = "flynn-instances";
+
 pub(crate) fn discoverd(api: &ApiState) -> Result<&Discoverd> {
     Ok(api.discoverd().ok_or_else(|| ApiError::unavailable("databases cannot be found: there is no discoverd"))?)
 }
 
 /// Until a bootstrap has ended, a restored cluster has the images of the old one, and lacks its data.
 pub async fn is_bootstrapped(api: &ApiState) -> Result<bool> {
-    Ok(matches!(discoverd(api)?.meta("cluster-monitor").await, Ok(Some(_))))
+    let monitor = discoverd(api)?.meta("cluster-monitor").await;
+    let monitor =
+        monitor.map_err(|err| ApiError::unavailable(format!("cannot ask whether the bootstrap has ended: {err}")))?;
+    Ok(monitor.is_some())
 }
 
 /// Passes on the message of a peer.
@@ -26,6 +32,3 @@ pub fn request_error(err: ClientError) -> Error {
 pub(crate) fn random_name() -> String {
     hex::encode(rand::random::<[u8; 16]>())
 }
-
-/// The class of the locks of instances, and of those of backups. Earlier releases use it too.
-pub const LOCK_CLASS: &str = "flynn-instances";

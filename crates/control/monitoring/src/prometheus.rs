@@ -1,4 +1,6 @@
 //! Writes the samples of one minute as gauges in Prometheus's text format. Pure.
+//!
+//! `prometheus-client` would change the output: it writes OpenMetrics, and does not escape the labels, which users choose.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,7 @@ use chrono::Utc;
 use flynn_core::{ApiState, hosts};
 use flynn_store::Result;
 use flynn_types::metrics::{Kind, SeriesQuery, SeriesSet, column};
+use tracing::debug;
 
 use crate::chart::Axis;
 
@@ -36,7 +37,13 @@ pub struct RecentRequests {
 /// Returns the requests of the last hour in steps of five minutes, by the app's id.
 pub async fn recent_requests(api: &ApiState, cache: &Arc<RecentRequests>) -> RequestsByApp {
     if cache.begin_refresh() {
-        let _ = tokio::time::timeout(REFRESH_TIMEOUT, api.tasks.spawn(refresh(api.clone(), cache.clone()))).await; // the next caller gets it
+        let refreshing = refresh(api.clone(), cache.clone());
+        let task = api.tasks.spawn(async {
+            if let Err(err) = refreshing.await {
+                debug!(%err, "cannot refresh the charts of the list of apps");
+            }
+        });
+        let _ = tokio::time::timeout(REFRESH_TIMEOUT, task).await; // the next caller gets it
     }
     cache.requests.lock().clone()
 }

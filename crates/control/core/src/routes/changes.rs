@@ -28,12 +28,14 @@ pub async fn insert(
         route.service = format!("{}-web", app.service_prefix());
     }
     let pair = certificate::pair(&route)?;
+
     store::route::lock_all(change.sql()).await?;
     let limit = api.config.max_routes_per_app;
     if store::route::count(change.sql(), &route.parent_ref).await? >= limit {
         let text = format!("an app may have {limit} routes; the controller's MAX_ROUTES_PER_APP sets that");
         return Err(invalid("", text));
     }
+
     rules::check_names(&mut route, None)?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;
@@ -41,6 +43,7 @@ pub async fn insert(
         ownership::check(api, change.sql(), caller, app, &route, None).await?;
         audit::describe(format!("Create the route {}", address(&route)));
     }
+
     rules::resolve_drain_backends(change, &mut route, drains).await?;
     let managed = match &*route.managed_certificate_domain {
         "" => String::new(),
@@ -48,17 +51,21 @@ pub async fn insert(
     };
     let has_certificate = pair.is_some() || !managed.is_empty();
     rules::check_new(change, &api.config.ports, &mut route, has_certificate).await?;
+
     let id = store::route::insert(change.sql(), &route).await?;
     if !managed.is_empty() {
         managed_certificates::attach(change, id, &managed).await?;
     } else if let Some((cert, key)) = &pair {
         store::route::link(change.sql(), id, cert, key).await?;
     }
+
     let created = store::route::get(change.sql(), route.kind, id).await?;
     change.emit(event(EventType::Route, &created));
     let mut created = with_presented_certificate(change.sql(), created).await?;
+
     // Older clients look for what they sent.
-    (created.tls_cert, created.tls_key) = (route.tls_cert, route.tls_key);
+    created.tls_cert = route.tls_cert;
+    created.tls_key = route.tls_key;
     Ok(created)
 }
 
@@ -91,9 +98,11 @@ pub async fn update(
     if input.service != old.service {
         guard.check_route_removal(api, change.sql(), app, &old).await?;
     }
+
     // Sending back a route as it was read must not turn the managed certificate into the route's own.
     let automatic = managed_certificates::presented(change.sql(), &old).await?;
     let pair = certificate::pair(&input)?.filter(|(cert, _)| automatic.is_none_or(|automatic| automatic.cert != *cert));
+
     let id = store::parse_uuid(&old.id)?;
     let mut route = Route {
         service: input.service.clone(),
@@ -110,22 +119,26 @@ pub async fn update(
         hsts: input.hsts,
         ..old.clone()
     };
+
     rules::check_names(&mut route, Some(&old))?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;
     let requested = Route { managed_certificate_domain: input.managed_certificate_domain.clone(), ..route.clone() };
     ownership::check(api, change.sql(), caller, app, &requested, Some(&old)).await?;
     audit::describe(format!("Change the route {}", address(&route)));
+
     rules::inherit_drain_backends(change.sql(), &mut route, id).await?;
     let has_own = pair.is_some() || (!removes_certificate && old.certificate.is_some());
     let has_certificate = has_own || !old.managed_certificate_domain.is_empty();
     rules::check_changed(&mut change, &api.config.ports, &old, &route, has_certificate).await?;
+
     store::route::update(change.sql(), id, &route).await?;
     match &pair {
         Some((cert, key)) => store::route::link(change.sql(), id, cert, key).await?,
         None if removes_certificate => store::route::unlink(change.sql(), id).await?,
         None => {}
     }
+
     if sets_managed_domain {
         match input.managed_certificate_domain.as_str() {
             "" => store::route::set_managed_domain(change.sql(), id, None).await?,
@@ -138,6 +151,7 @@ pub async fn update(
             }
         }
     }
+
     let changed = store::route::get(change.sql(), old.kind, id).await?;
     change.emit(event(EventType::Route, &changed));
     let changed = with_presented_certificate(change.sql(), changed).await?;
@@ -149,10 +163,12 @@ pub async fn delete(api: &ApiState, guard: PlatformGuard, app: &App, kind: &str,
     let mut change = api.change().await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), app, kind, id).await?;
+
     guard.check_route_removal(api, change.sql(), app, &route).await?;
     if store::route::has_dependents(change.sql(), &route).await? {
         return Err(invalid("", "Route has dependent routes"));
     }
+
     audit::describe(format!("Delete the route {}", address(&route)));
     store::route::delete(change.sql(), route.kind, store::parse_uuid(&route.id)?).await?;
     change.emit(event(EventType::RouteDeletion, &route));

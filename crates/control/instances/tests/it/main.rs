@@ -1,0 +1,104 @@
+//! The changes that the controller makes to the system app of an instance. No database server starts here; the scenarios do that.
+
+#![forbid(unsafe_code)]
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use flynn_controller::{Discovery, Mode};
+use flynn_discoverd::{Config, Discoverd};
+use flynn_test_controller::{Company, Controller, id_of};
+use flynn_test_support::timeout::seconds;
+use flynn_types::controller::{App, Formation};
+use flynn_types::discoverd::Instance;
+use flynn_types::engine::{DATABASES, Engine, InstanceName, TenantId};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RESOURCE: &str = "33333333-3333-3333-3333-333333333333";
+
+async fn wait_until(what: &str, condition: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !condition().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(seconds(60), waiting).await.expect(what);
+}
+
+/// A developer asks for a Redis, which gets an instance of its own. The request fails when it looks for the instance's primary.
+async fn request_redis(company: &Company) -> App {
+    let controller = &company.controller;
+    let engine = Engine::of_provider("redis").unwrap();
+    let image = controller.artifact("http://images/redis").await;
+    let databases = json!({ "name": DATABASES, "meta": { "flynn-system-app": "true" } });
+    let databases = id_of(&controller.post("/apps", &databases).await);
+    let release = json!({ "app_id": databases, "env": { engine.image_variable(): image.id } });
+    let release = id_of(&controller.post("/releases", &release).await);
+    controller.put(&format!("/apps/{DATABASES}/release"), &json!({ "id": release })).await.json::<Value>();
+
+    let developer = company.member("developer", "web", "developer").await;
+    developer.post("/providers/redis/resources", json!({ "apps": ["shop"] })).await.says(503, "there is no discoverd");
+
+    let apps: Vec<App> = controller.get("/apps").await.json();
+    apps.into_iter().find(|app| InstanceName::of(app).is_some()).expect("the app of the instance")
+}
+
+async fn count_jobs(controller: &Controller, app: &App) -> i64 {
+    let formation: Formation = controller.get(&format!("/apps/{}/formations/{}", app.id, app.release_id)).await.json();
+    formation.processes.values().sum()
+}
+
+#[tokio::test]
+async fn an_instance_is_started_in_the_name_of_the_cluster_and_not_of_the_developer() {
+    let company = Company::new().await;
+
+    let instance = request_redis(&company).await;
+
+    assert_eq!(count_jobs(&company.controller, &instance).await, 1);
+    let entries = company.audit(&format!("app={}&kind=change", instance.name)).await;
+    let verbs: Vec<_> = entries.iter().rev().map(|entry| entry.description.split(' ').next().unwrap()).collect();
+    assert_eq!(verbs, ["Create", "Create", "Deploy", "Scale"]);
+    assert!(entries.iter().all(|entry| entry.actor == "cluster key"), "{entries:?}");
+}
+
+#[tokio::test]
+async fn the_instance_of_a_deleted_resource_stops_until_that_is_undeleted() {
+    let company = Company::new().await;
+    let controller = &company.controller;
+    let instance = request_redis(&company).await;
+    let name = InstanceName::of(&instance).unwrap();
+    let tenant = TenantId { instance: name, user: "a".repeat(32), database: "b".repeat(32) };
+    let path = format!("/providers/redis/resources/{RESOURCE}");
+    controller.put(&path, &json!({ "external_id": tenant.to_string(), "apps": ["shop"] })).await.json::<Value>();
+
+    controller.delete(&path).await.json::<Value>();
+    wait_until("the instance stops", async || count_jobs(controller, &instance).await == 0).await;
+
+    controller.post(&format!("/deleted/{RESOURCE}"), &Value::Null).await.json::<Value>();
+    assert_eq!(count_jobs(controller, &instance).await, 1);
+}
+
+#[tokio::test]
+async fn another_controller_deletes_the_instance_of_a_failed_request() {
+    let company = Company::new().await;
+    let instance = request_redis(&company).await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let config = Config::new("h1", address, directory.path().join("raft.redb"), Vec::new());
+    let _discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
+    let client = flynn_discoverd_client::Client::from_list(&format!("http://{address}")).unwrap();
+    let discovery = Discovery { client, instance: Instance::new("http", "127.0.0.1:1", BTreeMap::new()) };
+
+    let database = &company.controller.database;
+    let _other = Controller::start_in(database.clone(), Mode::Cluster(discovery), |_| {}).await;
+
+    let is_enqueued = async || {
+        let query = sqlx::query("SELECT FROM que_jobs WHERE job_class = 'app_deletion' AND args->>'id' = $1");
+        query.bind(&instance.id).fetch_optional(&mut database.connect().await).await.unwrap().is_some()
+    };
+    wait_until("the worker is asked to delete the app", is_enqueued).await;
+}
