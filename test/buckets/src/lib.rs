@@ -12,6 +12,7 @@
 
 mod server;
 
+use std::path::Path;
 use std::process::Command;
 
 use self::server::{AZURITE, Azurite, Moto};
@@ -45,6 +46,24 @@ impl Bucket {
         let name = format!("{test}-{provider:?}").to_lowercase();
         let bucket = Self { provider, name };
         bucket.curl(&["-X", "PUT"], "", "");
+        bucket
+    }
+
+    /// Creates an S3 bucket with exactly this name, and with the files of a tar archive as its objects.
+    ///
+    /// # Panics
+    /// If the server cannot be started, or the archive cannot be read.
+    pub fn from_archive(name: &str, archive: &Path) -> Self {
+        let bucket = Self { provider: CloudProvider::S3, name: name.to_owned() };
+        bucket.curl(&["-X", "PUT"], "", "");
+
+        // tar runs this command for each file. Without a content type, moto would parse the file as a form.
+        let url = format!("{}/{name}", bucket.endpoint(bucket.port()));
+        let upload = format!(
+            r#"curl -fsS -X PUT -H 'Content-Type: application/octet-stream' --data-binary @- "{url}/${{TAR_FILENAME#./}}""#
+        );
+        let status = Command::new("tar").args(["--extract", "--to-command", &upload, "--file"]).arg(archive).status();
+        assert!(status.expect("tar starts").success(), "cannot upload {}", archive.display());
         bucket
     }
 

@@ -1,9 +1,10 @@
 //! This release opens the state that earlier releases stored. `test/released` has a directory for each release; its
 //! README.md lists the expected contents.
 
+mod whole_platform;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
@@ -16,6 +17,7 @@ use flynn_types::id::JobId;
 /// Timeout until a database that lost its power takes queries.
 const DATABASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The releases whose exports need no images of database engines.
 pub(crate) const RELEASES: [&str; 2] = ["c1e8124", "e66fa25"];
 
 pub(crate) fn samples_of(release: &str) -> PathBuf {
@@ -23,12 +25,17 @@ pub(crate) fn samples_of(release: &str) -> PathBuf {
 }
 
 /// One host, down, with the disk that the release left.
-fn host_with_state_of(release: &str) -> Cluster {
-    let cluster = Cluster::up(ClusterOptions { start_daemons: false, ..ClusterOptions::default() }).unwrap();
-    let mut unpack = Command::new("tar");
-    unpack.arg("-xJf").arg(samples_of(release).join("host1-state.tar.xz")).arg("-C").arg(cluster.host(0).dir());
-    assert!(unpack.status().unwrap().success(), "the state is unpacked");
+fn host_with_state_of(release: &str, options: ClusterOptions) -> Cluster {
+    let cluster = Cluster::up(ClusterOptions { start_daemons: false, ..options }).unwrap();
+    let archive = samples_of(release).join("host1-state.tar.xz").display().to_string();
+    let folder = cluster.host(0).dir().display().to_string();
+    cluster.host(0).output(["tar", "-xJf", &archive, "-C", &folder]).unwrap();
     cluster
+}
+
+/// Returns the number of rows in the table `orders` of `shop`.
+fn orders_of(release: &str) -> &'static str {
+    if RELEASES.contains(&release) { "1000" } else { "1001" }
 }
 
 /// The jobs of a process type that ran when the power failed; the host notes that they are lost.
@@ -42,14 +49,17 @@ fn interrupted<'a>(jobs: &'a BTreeMap<String, ActiveJob>, app: &str, kind: &str)
 
 #[test]
 fn a_host_finds_what_c1e8124_left_on_its_disk() {
-    start_and_check(&host_with_state_of("c1e8124"), "100.100.19.0-24");
+    let cluster = host_with_state_of("c1e8124", ClusterOptions::default());
+    let jobs = start_and_check(&cluster, "100.100.19.0-24");
+    database_continues(Node::of(cluster.host(0)), &jobs);
 }
 
 #[test]
 fn a_host_finds_what_e66fa25_left_on_its_disk() {
-    let cluster = host_with_state_of("e66fa25");
+    let cluster = host_with_state_of("e66fa25", ClusterOptions::default());
     let jobs = start_and_check(&cluster, "10.213.54.0-24");
     let node = Node::of(cluster.host(0));
+    database_continues(node, &jobs);
 
     // The controller decrypts the environment only with the key of the host's stored secret.
     let controller = run_again(node, interrupted(&jobs, "controller", "web")[0], "flynn-system");
@@ -78,7 +88,7 @@ fn run_again(node: Node<'_>, old: &ActiveJob, image: &str) -> ActiveJob {
     node.wait_for_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap()
 }
 
-/// Starts the daemon and the database, and checks what the samples of all releases have. Returns the recorded jobs.
+/// Starts the daemon, and checks what the samples of all releases have. Returns the recorded jobs.
 fn start_and_check(cluster: &Cluster, subnet: &str) -> BTreeMap<String, ActiveJob> {
     let node = Node::of(cluster.host(0));
     node.host.start_daemon().unwrap();
@@ -91,8 +101,8 @@ fn start_and_check(cluster: &Cluster, subnet: &str) -> BTreeMap<String, ActiveJo
     assert_eq!(boxes.len(), 1, "{jobs:?}");
 
     let volume = &boxes[0].job.config.volumes[0].volume;
-    let tree = node.host.dir().join("state/volumes/dir/data").join(volume).join("tree");
-    assert_eq!(std::fs::read_to_string(tree.join("file")).unwrap().trim(), "kept");
+    let file = format!("{}/state/volumes/dir/data/{volume}/tree/file", node.host.dir().display());
+    assert_eq!(node.host.output(["cat", &file]).unwrap().trim(), "kept");
     let volumes: BTreeSet<_> = block_on(node.api().volumes()).unwrap().into_iter().map(|volume| volume.id).collect();
     assert!(volumes.contains(volume), "{volumes:?}");
 
@@ -101,24 +111,43 @@ fn start_and_check(cluster: &Cluster, subnet: &str) -> BTreeMap<String, ActiveJo
     for service in ["postgres", "controller", "shop-web", "cluster-monitor"] {
         assert!(services.iter().any(|name| name == service), "{service} is not among {services:?}");
     }
-
-    database_continues(node, interrupted(&jobs, "postgres", "postgres")[0]);
     jobs
 }
 
+/// The platform's PostgreSQL, as a job of today's image on the volume of the release.
+struct PlatformDatabase<'a> {
+    node: Node<'a>,
+    job: ActiveJob,
+}
+
+impl<'a> PlatformDatabase<'a> {
+    /// Waits until the server takes writes.
+    fn start(node: Node<'a>, jobs: &BTreeMap<String, ActiveJob>) -> Self {
+        let job = run_again(node, interrupted(jobs, "postgres", "postgres")[0], "postgres");
+        let server = Self { node, job };
+        wait_until(DATABASE_RECOVERY_TIMEOUT, "the database takes writes", || {
+            server.query("postgres", "CREATE TEMPORARY TABLE probe ()")
+        })
+        .unwrap();
+        server
+    }
+
+    fn query(&self, database: &str, statement: &str) -> Result<String, String> {
+        let password = &self.job.job.config.env["PGPASSWORD"];
+        let address = format!("host={} user=flynn password={password} dbname={database}", self.job.internal_ip);
+        self.node.host.output(["psql", "-XAtc", statement, &address]).map_err(|err| format!("{err:#}"))
+    }
+}
+
 /// The database's volume serves again: a job of today's image on it has the rows that were acknowledged.
-fn database_continues(node: Node<'_>, old: &ActiveJob) {
-    let running = run_again(node, old, "postgres");
-    let password = &old.job.config.env["PGPASSWORD"];
-    let query = |database: &str, statement: &str| {
-        let address = format!("host={} user=flynn password={password} dbname={database}", running.internal_ip);
-        node.host.output(["psql", "-XAtc", statement, &address]).map_err(|err| format!("{err:#}"))
-    };
-    let names = "SELECT datname FROM pg_database WHERE NOT datistemplate";
-    let databases = wait_until(DATABASE_RECOVERY_TIMEOUT, "the database answers", || query("postgres", names)).unwrap();
-    let has_orders = |name: &&str| query(name, "SELECT to_regclass('orders') IS NOT NULL").unwrap().trim() == "t";
-    let shop = databases.lines().find(has_orders).expect("a database has the table orders");
-    assert_eq!(query(shop, "SELECT count(*) FROM orders").unwrap().trim(), "1000");
+fn database_continues(node: Node<'_>, jobs: &BTreeMap<String, ActiveJob>) {
+    let server = PlatformDatabase::start(node, jobs);
+    let databases = server.query("postgres", "SELECT datname FROM pg_database WHERE NOT datistemplate").unwrap();
+    let has_orders = "SELECT to_regclass('orders') IS NOT NULL";
+    let shop = databases.lines().find(|name| server.query(name, has_orders).unwrap().trim() == "t");
+
+    let shop = shop.expect("a database has the table orders");
+    assert_eq!(server.query(shop, "SELECT count(*) FROM orders").unwrap().trim(), "1000");
 }
 
 /// An app that a release exported, its database's dump, and that client's configuration.
@@ -133,10 +162,10 @@ pub(crate) fn what_a_release_exported_is_imported(platform: &Platform, user: &Us
     let count = "flynn -a $APP pg psql -- -Atc 'SELECT count(*) FROM orders'";
     run("flynn import --quiet --name $APP --file shop.tar");
     platform.wait_for_response(&app, &format!("written by {release}"), CHANGE_TIMEOUT).unwrap();
-    assert_eq!(run(count).trim(), "1000");
+    assert_eq!(run(count).trim(), orders_of(release));
     assert_eq!(run("flynn -a $APP env get COLOUR").trim(), "red");
     run("flynn -a $APP pg psql -- -qc 'DROP TABLE orders'");
     run("flynn -a $APP pg restore --quiet --file shop.pgdump");
-    assert_eq!(run(count).trim(), "1000");
+    assert_eq!(run(count).trim(), orders_of(release));
     assert!(run("FLYNNRC=flynnrc flynn cluster").contains("controller.demo.localhost"));
 }
