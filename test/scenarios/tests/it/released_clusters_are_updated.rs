@@ -1,6 +1,8 @@
 //! Three hosts of an earlier release are updated by the steps of the production guide. `script/test-update` builds that
 //! release, and runs these tests.
 
+use std::path::Path;
+
 use flynn_harness::wait_until;
 use flynn_scenarios::{CHANGE_TIMEOUT, Servers, User, under_load_via, while_writing};
 use flynn_types::controller::App;
@@ -15,9 +17,19 @@ const BRIDGE_ADDRESS: &str = "ip -4 address show flynnbr0 | grep -o 'inet [0-9./
 /// Names the directory with the release's `bin`, `images` and `layers`.
 const RELEASE_DIR: &str = "FLYNN_RELEASED_DIR";
 
+fn release_dir() -> String {
+    std::env::var(RELEASE_DIR).expect("script/test-update runs this test")
+}
+
+/// Whether the release is 4c84dd0 or later. Since then, databases are in instances, and volumes and resources belong to the app
+/// instead of its release.
+fn has_instances() -> bool {
+    Path::new(&release_dir()).join("images/postgres-17.json").exists()
+}
+
 /// Sets the hosts up by hand, because c1e8124 had no installer.
 fn released_cluster() -> Servers {
-    let source = std::env::var(RELEASE_DIR).expect("script/test-update runs this test");
+    let source = release_dir();
     let servers = Servers::boot(HOSTS.len()).unwrap();
     std::fs::create_dir_all(servers.dist()).unwrap();
     let copy = std::process::Command::new("cp").arg("-r").arg(&source).arg(servers.dist().join("released")).status();
@@ -47,7 +59,8 @@ fn push_shop<'a>(servers: &Servers, user: &'a User<'a>) -> (Repository<'a>, App)
     )
 }
 
-/// Pushes an app to which the earlier release has given two volumes and two databases. Each start leaves a file.
+/// Pushes an app with a volume and two databases. Each start leaves a file. A release without instances gives each of the app's
+/// releases a new volume.
 fn push_diary<'a>(servers: &Servers, user: &'a User<'a>) -> Repository<'a> {
     let diary = Repository::new(&servers.platform, user, "diary");
     diary.commit("Procfile", "web: touch /data/$DAY; /runner/static .\n");
@@ -59,6 +72,12 @@ fn push_diary<'a>(servers: &Servers, user: &'a User<'a>) -> Repository<'a> {
 
 fn volumes_and_databases_are_adopted(diary: &Repository<'_>) {
     diary.run("flynn env set DAY=3");
+    if has_instances() {
+        assert_eq!(diary.run("flynn exec web.1 ls /data"), "1\n2\n3\n");
+        assert_eq!(diary.run("flynn exec web.1 printenv DATABASE_URL"), diary.run("cat url"));
+        return;
+    }
+
     assert_eq!(diary.run("flynn exec web.1 ls /data"), "2\n3\n");
     diary.run("flynn volume attach $(flynn volume --wide | awk '/detached/ { print $1 }')");
     assert_eq!(diary.run("flynn exec web.1 ls /data"), "1\n3\n");
@@ -84,10 +103,13 @@ fn tokens_and_accounts_are_available(repository: &Repository<'_>) {
     assert!(output.contains("4711") && !output.contains("PGPASSWORD"), "{output}");
 }
 
-/// The earlier client knows nothing of instances, and yet its backup holds their data.
+/// The earlier client's backup holds the data of instances, even if that client knows nothing of them.
 fn engines_are_available_and_backed_up(repository: &Repository<'_>) {
+    if !has_instances() {
+        repository.run("flynn resource move postgres");
+    }
     repository.run(
-        "flynn resource move postgres; ../old-flynn resource add redis; ../old-flynn redis redis-cli SET fish eel
+        "../old-flynn resource add redis; ../old-flynn redis redis-cli SET fish eel
          ../old-flynn cluster backup -q --file ../engines.tar
          ../old-flynn redis redis-cli DEL fish; ../old-flynn pg psql -- -c 'DROP TABLE orders'
          ../old-flynn cluster restore -q -y --file ../engines.tar",
@@ -95,11 +117,17 @@ fn engines_are_available_and_backed_up(repository: &Repository<'_>) {
     let read = "flynn redis redis-cli GET fish; flynn pg psql -- -c 'SELECT *, version() FROM orders'";
     assert_contains(&repository.run(read), &["eel", "4711", "PostgreSQL 17"]);
 
-    // The earlier client would restore only a part of a current archive, so it has to refuse it.
     repository
         .run("flynn backup run; flynn backup download -q --file ../stored.tar; flynn redis redis-cli SET fish cod");
-    repository.run("! ../old-flynn cluster restore -q -y --file ../stored.tar");
-    assert_contains(&repository.run(read), &["cod", "4711"]);
+    let restore = "../old-flynn cluster restore -q -y --file ../stored.tar";
+    if has_instances() {
+        repository.run(restore);
+        assert_contains(&repository.run(read), &["eel", "4711"]);
+    } else {
+        // This client would restore only a part of a current archive, so it has to refuse it.
+        repository.refused(restore);
+        assert_contains(&repository.run(read), &["cod", "4711"]);
+    }
 }
 
 fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
