@@ -107,6 +107,7 @@ macro_rules! impl_from_errors {
 }
 impl_from_errors!(
     flynn_archive::ArchiveError,
+    flynn_backup::BackupError,
     FileError,
     GitError,
     Conflict,

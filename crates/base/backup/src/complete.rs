@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use flynn_archive::parts::{self, Event};
-use flynn_archive::{Archive, Member};
 use flynn_types::backup::{Contents, SavedDatabase, SavedVolume};
 
-use crate::cluster::{APPS, DUMPS};
+use crate::cluster::APPS;
 
 /// The dump of the platform's server. Earlier releases look for another name, so they refuse the whole backup.
 pub const PLATFORM: &str = "platform.sql.gz";
@@ -48,14 +47,4 @@ pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Res
         Some(name) => Err(io::Error::other(format!("only a newer version can restore the backup's {name}"))),
         None => Ok(()),
     }
-}
-
-/// Verifies a file. Returns `None` if it has the layout of earlier releases.
-pub fn contents_of(archive: &Archive) -> io::Result<Option<Contents>> {
-    archive.member(PLATFORM).map(|_| verify(archive.whole(), |_| {})).transpose()
-}
-
-/// Returns the dump of the platform's server from a file of either layout.
-pub fn platform_dump(archive: &Archive) -> Option<Member> {
-    archive.member(PLATFORM).or_else(|| archive.member(DUMPS[0].member))
 }

@@ -1,6 +1,6 @@
 //! The contents of backups and exports. `flynn-archive` reads and writes their tar files.
 //!
-//! [`complete`] defines the members of a cluster backup, and [`cluster`] those that earlier clients write.
+//! [`complete`] defines the members of a cluster backup, and [`cluster`] those that earlier clients write. [`BackupFile`] reads both.
 //! [`postgres`] has the commands that dump and load one database.
 //! [`restore`] is the protocol between the client and a restore job. [`runner`] chooses the image for a restored slug.
 //!
@@ -10,6 +10,9 @@
 
 pub mod cluster;
 pub mod complete;
+mod file;
 pub mod postgres;
 pub mod restore;
 pub mod runner;
+
+pub use file::{BackupError, BackupFile};

@@ -4,13 +4,9 @@
 //! extra step loads the databases before a controller starts.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
 
-use flynn_archive::{Archive, Member};
-use flynn_backup::complete;
-use flynn_types::backup::Contents;
-use flynn_types::controller::ExpandedFormation;
+use flynn_backup::{BackupError, BackupFile};
 use flynn_types::engine::IMAGE_OVERRIDE;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -28,7 +24,6 @@ const DATA_STEP: &str = "restore-data";
 const POSTGRES_STEP: &str = "postgres";
 /// The step that makes the cluster's certificate.
 const CERTIFICATE_STEP: &str = "controller-cert";
-const DUMP: &str = "postgres.sql.gz";
 
 /// Each step that generates a secret, with the app and environment variable that hold the secret.
 const SECRETS: [(&str, &str, &str); 7] = [
@@ -79,86 +74,77 @@ impl OldApp {
     }
 }
 
-/// An open backup file.
-#[derive(Debug)]
-pub(crate) struct Backup {
-    pub(crate) archive: Archive,
-    /// `None` for the layout of earlier releases.
-    pub(crate) contents: Option<Contents>,
-    /// The apps in `flynn.json`; all others are only in the database dump.
-    pub(crate) apps: OldApps,
+/// Opens a backup. Fails unless it has all that a new cluster needs.
+pub(crate) fn open(path: &Path, identity: Option<&Path>) -> Result<BackupFile> {
+    let checked = BackupFile::open(path, identity).and_then(|backup| {
+        check_required_parts(&backup)?;
+        Ok(backup)
+    });
+    match checked {
+        Err(err @ BackupError::Missing(_)) => Err(failure(format!("{err}: {} lacks it", path.display()))),
+        checked => checked.with_context(|| format!("read the backup {}", path.display())),
+    }
 }
 
-impl Backup {
-    pub(crate) fn open(path: &Path, identity: Option<&Path>) -> Result<Self> {
-        let operation = || format!("read the backup {}", path.display());
-        let file = File::open(path).with_context(operation)?;
-        let archive = match identity {
-            Some(identity) => Archive::decrypt(file, identity, path.parent()),
-            None => Archive::open(file),
-        };
-        let archive = archive.with_context(operation)?;
-        let missing = |name: &str| failure(format!("error finding {name} in backup file: {} lacks it", path.display()));
-        let apps: Option<BTreeMap<String, ExpandedFormation>> = archive.json("flynn.json").with_context(operation)?;
-        let apps = apps
-            .ok_or_else(|| missing("flynn.json"))?
-            .into_iter()
-            .filter_map(|(name, it)| Some((name, OldApp { id: it.app?.id, env: it.release?.env })));
-        let contents = complete::contents_of(&archive).with_context(operation)?;
-        let backup = Self { archive, contents, apps: apps.collect() };
-        for name in [POSTGRES_STEP, "controller"] {
-            if !backup.apps.contains_key(name) {
-                return Err(missing(&format!("app {name}")));
-            }
-        }
-        backup.dump().ok_or_else(|| missing(DUMP)).map(drop)?;
-        Ok(backup)
+fn check_required_parts(backup: &BackupFile) -> Result<(), BackupError> {
+    let apps = old_apps(backup);
+    apps.get(POSTGRES_STEP).ok_or(BackupError::Missing("app postgres"))?;
+    apps.get("controller").ok_or(BackupError::Missing("app controller"))?;
+    backup.platform_dump().map(drop)
+}
+
+/// Returns the apps in `flynn.json`. All others are only in the database dump.
+pub(crate) fn old_apps(backup: &BackupFile) -> OldApps {
+    let mut apps = OldApps::new();
+    for (name, formation) in &backup.apps {
+        let Some(app) = &formation.app else { continue };
+        let Some(release) = &formation.release else { continue };
+        apps.insert(name.clone(), OldApp { id: app.id.clone(), env: release.env.clone() });
+    }
+    apps
+}
+
+/// Returns an environment variable of the old controller.
+pub(crate) fn controller_env(backup: &BackupFile, variable: &str) -> Option<String> {
+    backup.env_of("controller")?.get(variable).cloned()
+}
+
+/// Saves the old secrets to the state and inserts the steps that load the data.
+pub(crate) fn prepare_restore(backup: &BackupFile, state: &mut State, steps: &mut Vec<Step>) -> Result<()> {
+    if !state.is_new() && state.planned::<Progress>(RESTORE_STEP)?.is_none() {
+        return Err(failure("these hosts are a cluster already: a backup is restored on new hosts"));
+    }
+    state.plan_once(RESTORE_STEP, || Progress::Begun)?;
+    let apps = old_apps(backup);
+    restore_secrets(state, &apps)?;
+
+    let Some(postgres) = steps.iter().position(|step| step.id == POSTGRES_STEP) else {
+        return Err(failure(format!("the manifest has no step {POSTGRES_STEP:?}, so nothing can be restored")));
+    };
+    // The dump of a server that was upgraded loads only into that major version.
+    if let Some(name) = apps[POSTGRES_STEP].env.get(IMAGE_OVERRIDE) {
+        let image = image_named(steps, name)?;
+        steps[postgres].fields.insert("artifacts".to_owned(), vec![image].into());
     }
 
-    pub(crate) fn dump(&self) -> Option<Member> {
-        complete::platform_dump(&self.archive)
-    }
+    let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
+    steps.insert(postgres + 1, Step { id: RESTORE_STEP.into(), action: "restore".into(), fields });
+    // The apps may depend on each other, and only a complete backup has their links.
+    steps.retain(|step| step.action != "isolate-apps");
 
-    /// Returns an environment variable of the old controller.
-    pub(crate) fn controller_env(&self, variable: &str) -> Option<String> {
-        self.apps.get("controller")?.env.get(variable).cloned()
+    if backup.contents.is_some() {
+        // Scheduled backups start with the cluster monitor, and must find all data.
+        let monitor = steps.iter().position(|step| step.action == "cluster-monitor").unwrap_or(steps.len());
+        steps.insert(monitor, Step { id: DATA_STEP.into(), action: DATA_STEP.into(), fields: Map::new() });
+        state.plan_once(DATA_STEP, Vec::<String>::new)?;
     }
+    Ok(())
+}
 
-    /// Saves the old secrets to the state and inserts the step that loads the databases.
-    pub(crate) fn prepare_restore(&self, state: &mut State, steps: &mut Vec<Step>) -> Result<()> {
-        if !state.is_new() && state.planned::<Progress>(RESTORE_STEP)?.is_none() {
-            return Err(failure("these hosts are a cluster already: a backup is restored on new hosts"));
-        }
-        state.plan_once(RESTORE_STEP, || Progress::Begun)?;
-        restore_secrets(state, &self.apps)?;
-        let at = steps.iter().position(|step| step.id == POSTGRES_STEP);
-        let at = at.ok_or_else(|| {
-            failure(format!("the manifest has no step {POSTGRES_STEP:?}, so nothing can be restored"))
-        })?;
-        if let Some(name) = self.apps[POSTGRES_STEP].env.get(IMAGE_OVERRIDE) {
-            let image = steps
-                .iter()
-                .find(|step| step.id == format!("{name}-image"))
-                .and_then(|step| step.fields.get("artifact"));
-            let image = image
-                .cloned()
-                .ok_or_else(|| failure(format!("the backup needs the image {name}, which this release lacks")))?;
-            steps[at].fields.insert("artifacts".to_owned(), vec![image].into());
-        }
-
-        let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
-        let step = Step { id: RESTORE_STEP.into(), action: "restore".into(), fields };
-        steps.insert(at + 1, step);
-        // The apps may depend on each other, and only a complete backup has their links.
-        steps.retain(|step| step.action != "isolate-apps");
-        if self.contents.is_some() {
-            // Scheduled backups start with the cluster monitor, and must find all data.
-            let at = steps.iter().position(|step| step.action == "cluster-monitor").unwrap_or(steps.len());
-            steps.insert(at, Step { id: DATA_STEP.into(), action: DATA_STEP.into(), fields: Map::new() });
-            state.plan_once(DATA_STEP, Vec::<String>::new)?;
-        }
-        Ok(())
-    }
+fn image_named(steps: &[Step], name: &str) -> Result<Value> {
+    let step = steps.iter().find(|step| step.id == format!("{name}-image"));
+    let image = step.and_then(|step| step.fields.get("artifact"));
+    image.cloned().ok_or_else(|| failure(format!("the backup needs the image {name}, which this release lacks")))
 }
 
 /// Returns the images that build and run pushed code, by the gitreceive environment variable that names each.

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use flynn_backup::BackupFile;
 use flynn_controller_client::Client as Controller;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::backup::{self, Backup, OldApp, OldApps, RESTORE_STEP, RestoreOutput};
+use crate::backup::{self, OldApp, OldApps, RESTORE_STEP, RestoreOutput};
 use crate::cluster::InitialHosts;
 use crate::error::Result;
 use crate::options::Options;
@@ -27,7 +28,7 @@ pub(crate) type EnvLookup = dyn Fn(&str) -> Option<String> + Send + Sync;
 pub(crate) struct Context<'a> {
     pub(crate) options: &'a Options,
     pub(crate) cluster: &'a InitialHosts,
-    pub(crate) backup: Option<&'a Backup>,
+    pub(crate) backup: Option<&'a BackupFile>,
     pub(crate) env: &'a EnvLookup,
     /// The id of the step that generated the controller's key.
     pub(crate) key_step: &'a str,
@@ -102,7 +103,7 @@ impl Context<'_> {
     pub(crate) fn old_app(&self, name: &str) -> Option<OldApp> {
         let backup = self.backup?;
         let restored = self.output_of::<RestoreOutput>(RESTORE_STEP).ok();
-        restored.and_then(|mut it| it.apps.remove(name)).or_else(|| backup.apps.get(name).cloned())
+        restored.and_then(|mut it| it.apps.remove(name)).or_else(|| backup::old_apps(backup).remove(name))
     }
 
     /// Waits until a controller is registered, and returns a client for it.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use flynn_backup::BackupFile;
 use serde_json::Value;
 
 use crate::action::{Action, Outcome};
-use crate::backup::{self, Backup};
+use crate::backup;
 use crate::cluster::InitialHosts;
 use crate::context::{Context, EnvLookup, Recorder};
 use crate::error::{Error, Result, ResultExt as _, error_chain, failure};
@@ -27,7 +28,7 @@ struct Runner {
     report: Report,
     /// The id of the step that generated the controller's key.
     key_step: Option<String>,
-    backup: Option<Backup>,
+    backup: Option<BackupFile>,
     var: Arc<EnvLookup>,
 }
 
@@ -42,14 +43,14 @@ pub async fn bootstrap(
     var: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
 ) -> Result<(), Error> {
     Options::check_min_hosts(options.min_hosts)?;
-    let backup = options.backup.as_deref().map(|path| Backup::open(path, options.identity.as_deref())).transpose()?;
+    let backup = options.backup.as_deref().map(|path| backup::open(path, options.identity.as_deref())).transpose()?;
     let state = State::open(&options.state)?;
     let mut manifest = match (&options.steps, &backup) {
         (Some(ids), None) => manifest.only(ids)?,
         _ => manifest,
     };
     // A restored cluster keeps the old domain, which its routes and certificates use.
-    let domain = backup.as_ref().and_then(|backup| backup.controller_env("DEFAULT_ROUTE_DOMAIN"));
+    let domain = backup.as_ref().and_then(|backup| backup::controller_env(backup, "DEFAULT_ROUTE_DOMAIN"));
     let var = Arc::new(move |name: &str| domain.clone().filter(|_| name == "CLUSTER_DOMAIN").or_else(|| var(name)));
     let online = Step { id: "online-hosts".into(), action: "check".into(), fields: serde_json::Map::new() };
     report.start(&online);
@@ -58,7 +59,7 @@ pub async fn bootstrap(
     let mut runner = Runner { options, cluster, state, report, key_step: None, backup, var };
     runner.refuse_a_foreign_cluster().await.inspect_err(|err| runner.report.error(&online, &error_chain(err)))?;
     match &runner.backup {
-        Some(backup) => backup.prepare_restore(&mut runner.state, &mut manifest.steps)?,
+        Some(backup) => backup::prepare_restore(backup, &mut runner.state, &mut manifest.steps)?,
         None => backup::refuse_unfinished_restore(&runner.state)?,
     }
     let mut steps = manifest.steps.into_iter().peekable();

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::app_data;
 use crate::database::Databases;
 use crate::error::{Error, Result, ResultExt as _, failure};
-use crate::saved::{Backup, SavedApp};
+use crate::saved::{SavedApp, SavedCluster};
 use crate::scratch::Server;
 use crate::tenants::Tenants;
 use crate::{Cluster, UNFINISHED, files, report, routes};
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POSTGRES: &str = "postgres";
 
 pub(crate) struct Restore<'a> {
-    saved: &'a Backup,
+    saved: &'a SavedCluster,
     databases: Databases<'a>,
     tenants: Tenants<'a>,
     cluster: &'a Cluster,
@@ -44,7 +44,7 @@ pub(crate) struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
-    pub(crate) fn new(saved: &'a Backup, server: &'a Server, cluster: &'a Cluster) -> Result<Self> {
+    pub(crate) fn new(saved: &'a SavedCluster, server: &'a Server, cluster: &'a Cluster) -> Result<Self> {
         let key = ["controller", "blobstore"].iter().find_map(|app| cluster.env.get(*app)?.get("BLOBSTORE_KEY"));
         Ok(Self {
             saved,

@@ -8,7 +8,7 @@ use flynn_types::controller::{HistoryEntry, Schedule};
 use flynn_types::id::ReleaseId;
 
 use crate::error::{Error, ResultExt as _};
-use crate::saved::{Backup, SavedApp};
+use crate::saved::{SavedApp, SavedCluster};
 
 /// A mount that exists keeps its size.
 pub(crate) async fn volume_mounts(client: &Client, saved: &SavedApp, app: &str) -> Result<(), ClientError> {
@@ -22,7 +22,7 @@ pub(crate) async fn volume_mounts(client: &Client, saved: &SavedApp, app: &str) 
 }
 
 /// The volumes that the jobs had are detached, and keep their data.
-pub(crate) async fn volumes(client: &Client, backup: &Backup, saved: &SavedApp, app: &str) -> Result<(), Error> {
+pub(crate) async fn volumes(client: &Client, backup: &SavedCluster, saved: &SavedApp, app: &str) -> Result<(), Error> {
     let Some(archive) = &backup.archive else { return Ok(()) };
     for volume in archive.contents.volumes.iter().filter(|volume| volume.app_id == saved.app.id) {
         let here = SavedVolume { app_id: app.to_owned(), ..volume.clone() };

@@ -1,7 +1,8 @@
 //! Receives a backup of either layout, and loads the platform's databases from it.
 
 use flynn_archive::Archive;
-use flynn_backup::complete::{self, PLATFORM};
+use flynn_backup::BackupFile;
+use flynn_backup::complete::PLATFORM;
 use flynn_backup::restore::{RestoreRequest, Source};
 use flynn_controller_client::Client;
 use flynn_destination::streams::{self, Chunks};
@@ -62,8 +63,9 @@ async fn store(config: &Config, mut input: impl AsyncBufRead + Unpin) -> std::io
     tokio::io::copy_buf(&mut input, &mut output).await?;
     output.flush().await?;
 
-    let file = Archive::open(std::fs::File::open(path)?).map_err(std::io::Error::other)?;
-    let whole = file.whole();
-    let contents = tokio::task::spawn_blocking(|| complete::verify(whole, |_| {})).await??;
-    Ok(SavedArchive { file, contents })
+    let reading = tokio::task::spawn_blocking(move || BackupFile::open(&path, None));
+    let backup = reading.await?.map_err(std::io::Error::other)?;
+    // The client sends only the dump of a backup in the earlier layout.
+    let contents = backup.contents.ok_or_else(|| std::io::Error::other(format!("the backup lacks {PLATFORM}")))?;
+    Ok(SavedArchive { file: backup.archive, contents })
 }

@@ -8,12 +8,12 @@ use uuid::Uuid;
 
 use crate::UNFINISHED;
 use crate::error::{Result, ResultExt as _, failure};
-use crate::saved::{Backup, SavedApp};
+use crate::saved::{SavedApp, SavedCluster};
 
 /// Each pair is a text in the original's variables, and what the copy has instead.
 type Replacements = Vec<(String, String)>;
 
-pub(crate) fn rename(backup: &mut Backup, name: &str, domain: &str, current: &[App]) -> Result<()> {
+pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str, current: &[App]) -> Result<()> {
     check_app_name(name).with_context(|| format!("name the copy {name:?}"))?;
     if current.iter().any(|app| app.name == name && !app.meta.contains_key(UNFINISHED)) {
         return Err(failure(format!("the app {name} exists: choose another name for the copy")));

@@ -81,7 +81,7 @@ pub async fn run(config: &Config) -> Result<bool> {
     let order: RestoreRequest = serde_json::from_str(&order).with_context(|| "read the order".into())?;
     let cluster = Cluster::find(config, &order).await?;
     let (server, archive) = archive::receive(config, &order, &cluster.client, &mut input).await?;
-    let mut saved = saved::Backup::open(config, &server, &order).await?;
+    let mut saved = saved::SavedCluster::open(config, &server, &order).await?;
     saved.archive = archive;
 
     let current = cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?;
@@ -131,7 +131,7 @@ pub async fn run(config: &Config) -> Result<bool> {
     Ok(complete)
 }
 
-async fn copy_access_records(saved: &saved::Backup, cluster: &Cluster, tables: &[&str]) -> Result<()> {
+async fn copy_access_records(saved: &saved::SavedCluster, cluster: &Cluster, tables: &[&str]) -> Result<()> {
     for table in tables {
         saved
             .client

@@ -3,10 +3,10 @@
 use flynn_controller_client::{Client, ClientError, NetworkRule};
 
 use crate::report;
-use crate::saved::Backup;
+use crate::saved::SavedCluster;
 
 /// Adds rules, and removes none. Only a cluster without apps of its own is isolated or opened as the old one was.
-pub(crate) async fn restore(saved: &Backup, cluster: &Client, is_new_cluster: bool) -> Result<(), ClientError> {
+pub(crate) async fn restore(saved: &SavedCluster, cluster: &Client, is_new_cluster: bool) -> Result<(), ClientError> {
     let Some(policy) = saved.archive.as_ref().map(|archive| &archive.contents.network) else { return Ok(()) };
     let restored = |id: &str| saved.apps.iter().find(|it| it.app.id == id).map(|it| it.app.name.clone());
 

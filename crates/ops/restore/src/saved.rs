@@ -63,8 +63,8 @@ impl SavedApp {
     }
 }
 
-/// The old cluster.
-pub(crate) struct Backup {
+/// The old cluster, as its temporary controller and blob store show it.
+pub(crate) struct SavedCluster {
     pub(crate) domain: String,
     /// The name of the controller's database.
     pub(crate) database: String,
@@ -86,7 +86,7 @@ pub(crate) struct SavedFiles {
     _service: Service,
 }
 
-impl Backup {
+impl SavedCluster {
     /// Forgets the other apps, with their files, teams, roles and tokens.
     pub(crate) async fn narrow_to(&mut self, server: &Server, name: &str) -> Result<()> {
         let names = self.apps.iter().map(|saved| &*saved.app.name).collect::<Vec<_>>().join(", ");

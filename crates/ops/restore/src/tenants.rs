@@ -11,11 +11,11 @@ use flynn_types::engine::{ResourceOptions, TenantId};
 use tokio::sync::Mutex;
 
 use crate::error::{Result, ResultExt as _, failure};
-use crate::saved::{Backup, SavedApp};
+use crate::saved::{SavedApp, SavedCluster};
 use crate::scratch::Server;
 
 pub(crate) struct Tenants<'a> {
-    pub(crate) saved: &'a Backup,
+    pub(crate) saved: &'a SavedCluster,
     pub(crate) server: &'a Server,
     pub(crate) cluster: &'a Client,
     /// Several apps may share a resource, and the first of them is already running again.

@@ -6,7 +6,7 @@ use flynn_backup::restore::RestoreRequest;
 use flynn_postgres::dump_header;
 
 use crate::error::{Result, ResultExt as _, failure};
-use crate::saved::Backup;
+use crate::saved::SavedCluster;
 use crate::scratch::{Server, Strictness};
 use crate::{Config, send_line};
 
@@ -14,7 +14,7 @@ use crate::{Config, send_line};
 pub async fn prove(config: &Config, database: String) -> Result<()> {
     let server = Server::start(&config.work_dir).await?;
     server.load(tokio::io::stdin(), Strictness::Fail).await?;
-    Backup::open(config, &server, &RestoreRequest { database, ..RestoreRequest::default() }).await.map(drop)
+    SavedCluster::open(config, &server, &RestoreRequest { database, ..RestoreRequest::default() }).await.map(drop)
 }
 
 /// Writes one app's database as the dump of a tenant.

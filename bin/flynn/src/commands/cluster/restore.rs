@@ -1,20 +1,18 @@
 //! `flynn cluster restore`: verifies a backup, shows the plan, and runs the restore in a one-off job.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use flynn_archive::{Archive, Member};
-use flynn_backup::cluster::{self as backup, DUMPS};
-use flynn_backup::complete;
+use flynn_archive::Member;
+use flynn_backup::cluster::APPS;
 use flynn_backup::restore::{
     CONFIRMED, EXTENDED_OPTION, FINISHED, Plan, RestoreAction, RestoreRequest, Source as BackupSource,
 };
+use flynn_backup::{BackupError, BackupFile};
 use flynn_controller_client::Client;
-use flynn_types::backup::Contents;
-use flynn_types::controller::{App, ExpandedFormation, NewJob, Release};
+use flynn_types::controller::{App, NewJob, Release};
 use parking_lot::Mutex;
 
 use crate::attach::{self, Source};
@@ -30,9 +28,9 @@ const APPLIANCE: &str = "postgres";
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let path = arguments.value("--file");
     let identity = arguments.value("--identity").map(Path::new);
-    let backup = (!arguments.has("--backup")).then(|| Backup::open(path, identity)).transpose()?;
+    let backup = (!arguments.has("--backup")).then(|| open(path, identity)).transpose()?;
     if let Some(backup) = backup.as_ref().filter(|_| arguments.has("--check")) {
-        return backup.print_summary(path, identity.is_some());
+        return print_summary(backup, path, identity.is_some());
     }
 
     let controller = context.controller().await?;
@@ -44,7 +42,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
 
     let dump: Source = match backup {
-        Some(backup) => Box::new(backup.upload),
+        Some(backup) => Box::new(upload(&backup)?),
         None => Box::new(io::empty()),
     };
     let mut first = serde_json::to_vec(&order).map_err(|err| Failure::new(err.to_string()))?;
@@ -113,76 +111,59 @@ fn job(release: &Release, is_extended: bool) -> NewJob {
     }
 }
 
-fn missing(name: &str) -> Failure {
-    Failure::new(format!("error finding {name} in backup file"))
+/// Opens the file, or else standard input. Fails unless the backup is complete.
+fn open(path: Option<&str>, identity: Option<&Path>) -> Result<BackupFile, Failure> {
+    let backup = match path {
+        Some(path) => match BackupFile::open(Path::new(path), identity) {
+            Err(BackupError::Open(err)) => return Err(Failure::new(format!("{path}: {err}"))),
+            opened => opened?,
+        },
+        None => BackupFile::receive(io::stdin(), identity)?,
+    };
+
+    controller_env(&backup)?;
+    backup.check_earlier_dumps()?;
+    backup.platform_dump()?;
+    Ok(backup)
 }
 
-/// A backup that is complete.
-struct Backup {
-    /// The part that the job needs.
-    upload: Member,
-    /// `None` for the layout of earlier releases.
-    contents: Option<Contents>,
-    /// Environment of the controller that wrote it.
-    controller: BTreeMap<String, String>,
+/// Returns the environment of the controller that wrote the backup.
+fn controller_env(backup: &BackupFile) -> Result<&BTreeMap<String, String>, BackupError> {
+    backup.env_of("controller").ok_or(BackupError::Missing(APPS))
 }
 
-impl Backup {
-    fn open(path: Option<&str>, identity: Option<&Path>) -> Result<Self, Failure> {
-        let file =
-            path.map(|path| File::open(path).map_err(|err| Failure::new(format!("{path}: {err}")))).transpose()?;
-        let archive = match (file, identity) {
-            (Some(file), None) => Archive::open(file),
-            (None, None) => Archive::receive(io::stdin()),
-            (Some(file), Some(identity)) => {
-                Archive::decrypt(file, identity, path.and_then(|path| Path::new(path).parent()))
-            }
-            (None, Some(identity)) => Archive::decrypt(io::stdin(), identity, None),
-        }?;
-        let mut apps: BTreeMap<String, ExpandedFormation> = archive.json(backup::APPS)?.unwrap_or_default();
-        let controller =
-            apps.remove("controller").and_then(|app| app.release).ok_or_else(|| missing(backup::APPS))?.env;
-        if let Some(contents) = complete::contents_of(&archive)? {
-            return Ok(Self { upload: archive.whole(), contents: Some(contents), controller });
-        }
+/// Returns the part of the file that the job needs. Of the earlier layout, the job restores only the platform's dump.
+fn upload(backup: &BackupFile) -> Result<Member, BackupError> {
+    if backup.contents.is_some() { Ok(backup.archive.whole()) } else { backup.platform_dump() }
+}
 
-        for dump in &DUMPS {
-            archive.member(dump.member).map(|member| dump.check(member)).transpose()?;
-        }
-        let upload = archive.member(DUMPS[0].member).ok_or_else(|| missing(DUMPS[0].member))?;
-        Ok(Self { upload, contents: None, controller })
-    }
+/// Reports that the backup is complete and how to bootstrap a cluster from it.
+fn print_summary(backup: &BackupFile, path: Option<&str>, is_encrypted: bool) -> Result<(), Failure> {
+    let domain = controller_env(backup)?.get("DEFAULT_ROUTE_DOMAIN").map_or("", String::as_str);
+    output::message(&format!("This is a complete backup of the cluster {domain}."));
+    crate::commands::backup::print_left_out(backup.contents.as_ref().map_or(&[], |contents| &contents.left_out));
 
-    fn domain(&self) -> &str {
-        self.controller.get("DEFAULT_ROUTE_DOMAIN").map_or("", String::as_str)
+    let path = path.unwrap_or("FILE");
+    let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+    let path = output::shell_word(path);
+    // Quoted twice: the local shell and the remote one both split it.
+    let file = output::shell_word(&output::shell_word(&file)).into_owned();
+    output::message(&format!(
+        "To make new hosts that cluster, with its domain and keys, type\n\n  scp {path} root@HOST:\n  \
+         ssh root@HOST flynn-host bootstrap --from-backup {file}\n\n\
+         and for several hosts add --peer-ips with their addresses, separated by commas."
+    ));
+    if is_encrypted {
+        output::message("Copy the file with the key too, and name it by --identity.");
     }
-
-    /// Reports that the backup is complete and how to bootstrap a cluster from it.
-    fn print_summary(&self, path: Option<&str>, is_encrypted: bool) -> Result<(), Failure> {
-        output::message(&format!("This is a complete backup of the cluster {}.", self.domain()));
-        crate::commands::backup::print_left_out(self.contents.as_ref().map_or(&[], |contents| &contents.left_out));
-        let path = path.unwrap_or("FILE");
-        let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
-        let path = output::shell_word(path);
-        // Quoted twice: the local shell and the remote one both split it.
-        let file = output::shell_word(&output::shell_word(&file)).into_owned();
-        output::message(&format!(
-            "To make new hosts that cluster, with its domain and keys, type\n\n  scp {path} root@HOST:\n  \
-             ssh root@HOST flynn-host bootstrap --from-backup {file}\n\n\
-             and for several hosts add --peer-ips with their addresses, separated by commas."
-        ));
-        if is_encrypted {
-            output::message("Copy the file with the key too, and name it by --identity.");
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Without a file, the request is for a backup that this cluster has stored.
 async fn order(
     context: &Context,
     controller: &Client,
-    file: Option<&Backup>,
+    file: Option<&BackupFile>,
     arguments: &Arguments,
 ) -> Result<RestoreRequest, Failure> {
     let app = if context.has_app_option() { Some(context.app()?) } else { None };
@@ -193,10 +174,12 @@ async fn order(
 
     // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
     let own = controller.current_release("controller").await?.env;
-    let saved = file.map_or(&own, |file| &file.controller);
+    let saved = file.map(controller_env).transpose()?.unwrap_or(&own);
+    let upload = file.map(upload).transpose()?;
+
     Ok(RestoreRequest {
-        dump: file.map_or(0, |file| file.upload.length()),
-        database: saved.get("PGDATABASE").cloned().ok_or_else(|| missing("the controller's database"))?,
+        dump: upload.map_or(0, |upload| upload.length()),
+        database: saved.get("PGDATABASE").cloned().ok_or(BackupError::Missing("the controller's database"))?,
         domain: saved.get("DEFAULT_ROUTE_DOMAIN").cloned().unwrap_or_default(),
         key: own.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default().into(),
         source: match file {

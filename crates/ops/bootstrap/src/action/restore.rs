@@ -75,8 +75,8 @@ impl Restore {
         SireniaWait::new("postgres").run(context).await?;
         context.save_plan(&Progress::Loading)?;
         let backup = context.backup.ok_or_else(|| failure("there is no backup to restore"))?;
-        let dump = backup.dump().ok_or_else(|| failure("the backup has no databases"))?;
-        let database = backup.controller_env("PGDATABASE");
+        let dump = backup.platform_dump().with_context(|| "read the backup".into())?;
+        let database = crate::backup::controller_env(backup, "PGDATABASE");
         let database = database.ok_or_else(|| failure("the backup does not name the controller's database"))?;
         let host = context.cluster.hosts.first().ok_or_else(|| failure("there is no host"))?;
         let job = load_job(
