@@ -71,6 +71,7 @@ impl Destination {
                 "AWS_ACCESS_KEY_ID",
                 "AWS_SECRET_ACCESS_KEY",
                 "AWS_SESSION_TOKEN",
+                "S3_ADDRESSING_STYLE",
                 "S3_EC2_ROLE",
                 "S3_REGION",
                 "S3_ENDPOINT",

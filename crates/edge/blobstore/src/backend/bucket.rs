@@ -1,5 +1,5 @@
-//! Stores blobs as objects in a bucket, named by their ids. `s3`, `gcs` and `azure` configure the endpoint and the
-//! credentials; the rest is shared.
+//! Stores blobs as objects in a bucket, named by their ids. `parameters` reads where the bucket is, and
+//! `flynn-bucket` makes its client.
 //!
 //! Uploads are streamed in parts. The object exists only once the last part is confirmed. The client library retries
 //! transient failures ([`RETRY_TIMEOUT`]).
@@ -8,18 +8,17 @@
 //! lifecycle rule on the bucket.
 
 mod availability;
-mod azure;
-mod connection;
-mod gcs;
-mod s3;
+mod parameters;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use flynn_bucket::{Client, Gcs, Location};
+use flynn_types::error::with_causes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
-use http::Method;
+use http::{Method, Request, header};
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use object_store::signer::Signer;
@@ -31,11 +30,7 @@ use url::Url;
 use uuid::Uuid;
 
 use self::availability::{Availability, retry_briefly};
-pub(crate) use self::azure::Azure;
-pub(crate) use self::gcs::Gcs;
-#[cfg(test)]
-pub(crate) use self::s3::Credentials;
-pub(crate) use self::s3::{S3, add_role_parameters};
+pub(crate) use self::parameters::add_role_parameters;
 use super::BackendError;
 use crate::error::Error;
 
@@ -51,15 +46,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A store's error message is truncated to this many characters.
 const MAX_REASON_CHARS: usize = 300;
+/// Limits the response to the request that creates a bucket. An error of S3 has a few hundred bytes.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// A prefix that matches no object.
 const CHECK_PREFIX: &str = "flynn-blobstore-check";
 
 /// Where a bucket is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Provider {
-    S3(S3),
-    Gcs(Gcs),
-    Azure(Azure),
+pub(crate) struct Provider {
+    pub(crate) location: Location,
+    /// Whether to create the bucket if it is missing.
+    pub(crate) create_missing: bool,
 }
 
 /// A bucket. Cheap to clone.
@@ -102,52 +99,52 @@ pub(crate) struct Reader {
     buffered: Bytes,
 }
 
+impl From<Location> for Provider {
+    fn from(location: Location) -> Self {
+        Self { location, create_missing: false }
+    }
+}
+
 impl Provider {
     /// Returns the name of the backend's type.
     pub(crate) fn kind(&self) -> &'static str {
-        match self {
-            Self::S3(S3 { create_missing: true, .. }) => "minio",
-            Self::S3(_) => "s3",
-            Self::Gcs(_) => "gcs",
-            Self::Azure(_) => "azure",
+        match self.location {
+            Location::S3(_) if self.create_missing => "minio",
+            Location::S3(_) => "s3",
+            Location::Gcs(_) => "gcs",
+            Location::Azure(_) => "azure",
         }
     }
 
     /// Name of the bucket, or of the container.
     pub(crate) fn bucket(&self) -> &str {
-        match self {
-            Self::S3(S3 { bucket, .. }) | Self::Gcs(Gcs { bucket, .. }) => bucket,
-            Self::Azure(Azure { container, .. }) => container,
-        }
+        self.location.bucket()
     }
 
     /// Returns the endpoint; `None` is the provider's default.
     pub(crate) fn endpoint(&self) -> Option<&Url> {
-        match self {
-            Self::S3(S3 { endpoint, .. }) | Self::Gcs(Gcs { endpoint, .. }) | Self::Azure(Azure { endpoint, .. }) => {
-                endpoint.as_ref()
-            }
-        }
+        self.location.endpoint()
     }
 
     /// Whether both mean the same bucket if their stores are the same.
     pub(crate) fn is_same_bucket(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::S3(one), Self::S3(other)) => one.bucket == other.bucket,
-            (Self::Gcs(one), Self::Gcs(other)) => one.bucket == other.bucket,
-            (Self::Azure(one), Self::Azure(other)) => {
-                (&one.container, &one.account) == (&other.container, &other.account)
-            }
+        let has_same_namespace = match (&self.location, &other.location) {
+            (Location::S3(_), Location::S3(_)) | (Location::Gcs(_), Location::Gcs(_)) => true,
+            // Each account has its own containers.
+            (Location::Azure(one), Location::Azure(other)) => one.account == other.account,
             _ => false,
-        }
+        };
+        has_same_namespace && self.bucket() == other.bucket()
     }
 
     fn connect(&self, retry: RetryConfig) -> object_store::Result<Bucket> {
-        match self {
-            Self::S3(s3) => s3.connect(retry),
-            Self::Gcs(gcs) => gcs.connect(retry),
-            Self::Azure(azure) => azure.connect(retry),
-        }
+        // Blobs may be large, so only idle time is limited.
+        let options = ClientOptions::new()
+            .with_timeout_disabled()
+            .with_read_timeout(IDLE_TIMEOUT)
+            .with_connect_timeout(CONNECT_TIMEOUT);
+        let Client { store, signer, max_copy_size } = self.location.connect(options, retry)?;
+        Ok(Bucket { store, signer, max_copy_size, availability: None })
     }
 
     /// Opens the bucket without waiting for the store. `name` is the backend's name.
@@ -159,18 +156,20 @@ impl Provider {
     /// Fails unless the bucket exists and the store accepts our credentials.
     pub(crate) async fn check(&self, name: &str, limit: Duration) -> Result<(), BackendError> {
         let connected = self.connect(retry_briefly(limit)).map_err(|err| self.store_error(name, err))?;
-        let checked = with_timeout(limit, connected.check()).await;
-        match (checked, self) {
-            // The client cannot distinguish a missing bucket from other failures, but those fail the creation too.
-            (Err(_), Self::S3(s3)) if s3.create_missing => {
-                let store_error =
-                    |reason| BackendError::CreateBucket { name: name.to_owned(), bucket: s3.bucket.clone(), reason };
-                s3.create_bucket().await.map_err(store_error)?;
-                with_timeout(limit, connected.check()).await
+        let mut checked = with_timeout(limit, connected.check()).await;
+
+        // The client cannot distinguish a missing bucket from other failures, but those fail the creation too.
+        if checked.is_err() && self.create_missing {
+            if let Err(reason) = connected.create_in_store().await {
+                return Err(BackendError::CreateBucket {
+                    name: name.to_owned(),
+                    bucket: self.bucket().to_owned(),
+                    reason,
+                });
             }
-            (checked, _) => checked,
+            checked = with_timeout(limit, connected.check()).await;
         }
-        .map_err(|err| self.store_error(name, err))
+        checked.map_err(|err| self.store_error(name, err))
     }
 
     /// Whether the bucket has all these objects.
@@ -187,12 +186,12 @@ impl Provider {
     }
 
     fn store_error(&self, name: &str, err: object_store::Error) -> BackendError {
-        let hint = match self {
-            Self::S3(S3 { keys, .. }) if keys.use_instance_metadata() => {
+        let hint = match &self.location {
+            Location::S3(s3) if s3.keys.use_instance_metadata() => {
                 "is it there, and may the machine's role list what is in it? Containers get keys from the metadata of EC2 only \
                  after `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ...`"
             }
-            Self::Gcs(Gcs { key: None, .. }) => {
+            Location::Gcs(Gcs { key: None, .. }) => {
                 "is it there, and may the service account that is attached to the machine list what is in it?"
             }
             _ => "is it there, and may these keys list what is in it?",
@@ -202,9 +201,20 @@ impl Provider {
 }
 
 impl Bucket {
-    fn new(store: impl ObjectStore + Signer, max_copy_size: u64) -> Self {
-        let store = Arc::new(store);
-        Self { store: Arc::clone(&store) as _, signer: Some(store), max_copy_size, availability: None }
+    /// Creates the bucket in S3. The client library has no such request, so this uses a signed URL.
+    async fn create_in_store(&self) -> Result<(), String> {
+        let signer = self.signer.as_ref().ok_or("the credentials cannot sign a request")?;
+        let url = signer.signed_url(Method::PUT, &Path::default(), SIGNED_URL_TTL).await;
+        let url = url.map_err(|err| with_causes(&err))?;
+
+        let request = Request::put(url.as_str()).header(header::CONTENT_LENGTH, 0).body(Bytes::new());
+        let request = request.map_err(|err| with_causes(&err))?;
+        let response = flynn_http::Client::new("").send_as_is(request, MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|err| with_causes(&err))?;
+        match response.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).escape_debug())),
+        }
     }
 
     /// Fails within seconds when the bucket cannot be used.
@@ -408,13 +418,6 @@ async fn with_timeout<T>(
 
 fn retry() -> RetryConfig {
     RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
-}
-
-fn client(endpoint: Option<&Url>) -> ClientOptions {
-    let insecure = endpoint.is_some_and(|endpoint| endpoint.scheme() == "http");
-    // Blobs may be large, so only idle time is limited.
-    let options = ClientOptions::new().with_timeout_disabled().with_read_timeout(IDLE_TIMEOUT);
-    options.with_connect_timeout(CONNECT_TIMEOUT).with_allow_http(insecure)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use url::Url;
 
-use super::bucket::{self, Azure, Gcs, Provider, S3};
+use super::bucket::{self, Provider};
 use super::{POSTGRES, volumes};
 
 /// The default path of a local backend: the mount point of the blob store's volume.
@@ -220,10 +220,10 @@ impl ParameterReader<'_> {
                 return Ok(Kind::Local { path: self.path()? });
             }
             Some("volumes") => return Ok(Kind::Volumes(volumes::Options::read(self)?)),
-            Some("s3") => Provider::S3(S3::read(self)?),
-            Some("minio") => Provider::S3(S3::read_minio(self)?),
-            Some("gcs") => Provider::Gcs(Gcs::read(self)?),
-            Some("azure") => Provider::Azure(Azure::read(self)?),
+            Some("s3") => Provider::read_s3(self)?,
+            Some("minio") => Provider::read_minio(self)?,
+            Some("gcs") => Provider::read_gcs(self)?,
+            Some("azure") => Provider::read_azure(self)?,
             Some(kind) => return Err(SettingsError::UnknownKind { kind: kind.to_owned(), name: name() }),
             None => return Err(SettingsError::NoKind { name: name() }),
         };
@@ -265,10 +265,10 @@ impl ParameterReader<'_> {
     pub(crate) fn endpoint(&self) -> Result<Option<Url>, SettingsError> {
         let Some(endpoint) = self.text("endpoint") else { return Ok(None) };
         let scheme = if self.text("insecure") == Some("true") { "http" } else { "https" };
-        let url = if endpoint.contains("://") { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") };
-        let parsed = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-        let invalid = || SettingsError::Endpoint { name: self.name.to_owned(), endpoint: endpoint.to_owned() };
-        parsed.map(Some).ok_or_else(invalid)
+        let Some(url) = flynn_bucket::parse_endpoint(endpoint, scheme) else {
+            return Err(SettingsError::Endpoint { name: self.name.to_owned(), endpoint: endpoint.to_owned() });
+        };
+        Ok(Some(url))
     }
 }
 

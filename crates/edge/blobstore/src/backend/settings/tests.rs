@@ -1,8 +1,8 @@
+use flynn_bucket::{AddressingStyle, Azure, Credentials, Gcs, Location, S3};
 use flynn_types::secret::Secret;
 use object_store::aws::AmazonS3ConfigKey;
 
 use super::*;
-use crate::backend::bucket::Credentials;
 
 type Read = (String, BTreeMap<String, Kind>);
 
@@ -19,7 +19,9 @@ fn read(vars: &[(&str, &str)]) -> Result<Read, String> {
 }
 
 /// One backend, the default.
-fn one(name: &str, provider: Provider) -> Read {
+fn one(name: &str, location: Location) -> Read {
+    // Only the backend `m` is of the type minio.
+    let provider = Provider { location, create_missing: name == "m" };
     (name.to_owned(), [(name.to_owned(), Kind::Bucket(provider))].into())
 }
 
@@ -67,9 +69,8 @@ fn both_forms_name_buckets_of_s3() {
         bucket: "b".to_owned(),
         region: region.to_owned(),
         endpoint: endpoint.map(|url| url.parse().unwrap()),
-        virtual_hosted: false,
+        addressing_style: AddressingStyle::Path,
         keys,
-        create_missing: false,
     };
     let guide = [
         ("BACKEND", "s3"),
@@ -97,7 +98,7 @@ fn both_forms_name_buckets_of_s3() {
                 ("DEFAULT_BACKEND", "m"),
             ],
             "m",
-            S3 { create_missing: true, ..s3("us-east-1", Some("http://h:1/"), static_keys(None)) },
+            s3("us-east-1", Some("http://h:1/"), static_keys(None)),
         ),
         (
             vec![("BACKEND_A", "backend=s3 region=r bucket=b ec2_role=true"), ("DEFAULT_BACKEND", "a")],
@@ -109,10 +110,10 @@ fn both_forms_name_buckets_of_s3() {
         (
             [&guide[..], &[("S3_ENDPOINT", "https://h"), ("S3_ADDRESSING_STYLE", "virtual")]].concat(),
             "s3",
-            S3 { virtual_hosted: true, ..s3("r", Some("https://h/"), static_keys(None)) },
+            S3 { addressing_style: AddressingStyle::Virtual, ..s3("r", Some("https://h/"), static_keys(None)) },
         ),
     ] {
-        assert_eq!(read(&vars), Ok(one(name, Provider::S3(expected))), "{vars:?}");
+        assert_eq!(read(&vars), Ok(one(name, Location::S3(expected))), "{vars:?}");
     }
     assert!(!format!("{:?}", read(&guide)).contains("\"s\""), "secrets are not shown");
 }
@@ -122,10 +123,10 @@ fn both_forms_name_buckets_of_gcs_and_azure() {
     let key = r#"{"type": "service_account"}"#;
     let gcs = |endpoint: Option<&str>| {
         let endpoint = endpoint.map(|url| url.parse().unwrap());
-        Provider::Gcs(Gcs { bucket: "b".to_owned(), key: Some(Secret::from(key)), endpoint })
+        Location::Gcs(Gcs { bucket: "b".to_owned(), key: Some(Secret::from(key)), endpoint })
     };
-    let attached = Provider::Gcs(Gcs { bucket: "b".to_owned(), key: None, endpoint: None });
-    let azure = Provider::Azure(Azure {
+    let attached = Location::Gcs(Gcs { bucket: "b".to_owned(), key: None, endpoint: None });
+    let azure = Location::Azure(Azure {
         container: "b".to_owned(),
         account: "a".to_owned(),
         key: Secret::from("k=="),
