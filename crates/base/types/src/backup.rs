@@ -177,9 +177,9 @@ pub struct SavedDatabase {
 impl SavedDatabase {
     /// A name that ends in `.gz` is that of a dump which its own tool does not compress.
     pub fn member(&self) -> Option<String> {
-        let provider = TenantId::parse(&self.external_id)?.instance.engine.provider;
-        let suffix = if ["postgres", "redis"].contains(&provider) { "" } else { ".gz" };
-        Some(format!("{provider}-{}{suffix}", self.resource))
+        let engine = TenantId::parse(&self.external_id)?.instance.engine;
+        let suffix = if engine.is_dump_compressed { "" } else { ".gz" };
+        Some(format!("{}-{}{suffix}", engine.provider, self.resource))
     }
 }
 

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::controller::App;
+use crate::sirenia::IdKey;
 
 /// The system app whose release names the images of the engines, and the service whose metadata is the [`Directory`].
 pub const DATABASES: &str = "flynn-databases";
@@ -58,6 +59,12 @@ pub struct Engine {
     pub password_variable: &'static str,
     /// The peers' own password.
     pub admin_variable: &'static str,
+    /// The member of a peer's metadata in discoverd that holds the peer's id.
+    id_key: &'static str,
+    /// Whether the engine's own tool compresses its dumps. A backup compresses the others.
+    pub is_dump_compressed: bool,
+    /// The add-ons of Heroku for which an app gets this engine.
+    addons: &'static [&'static str],
     /// An app's further variables, with placeholders.
     variables: &'static [(&'static str, &'static str)],
 }
@@ -66,8 +73,10 @@ const MONGODB_URL: &str = "mongodb://{user}:{password}@{host}:27017/{database}?r
 const MYSQL_URL: &str = "mysql://{user}:{password}@{host}:3306/{database}";
 
 /// The newest version of each engine comes first.
-pub static ENGINES: [Engine; 4] = [
-    Engine {
+pub static ENGINES: [Engine; 4] = [Engine::POSTGRES, Engine::VALKEY, Engine::MARIADB, Engine::MONGODB];
+
+impl Engine {
+    pub const POSTGRES: Self = Self {
         provider: "postgres",
         process: "postgres",
         version: 17,
@@ -80,6 +89,9 @@ pub static ENGINES: [Engine; 4] = [
         instance_variable: "FLYNN_POSTGRES",
         password_variable: "PGPASSWORD",
         admin_variable: "PGPASSWORD",
+        id_key: "POSTGRES_ID",
+        is_dump_compressed: true,
+        addons: &["heroku-postgresql", "postgresql"],
         variables: &[
             ("PGHOST", "{host}"),
             ("PGPORT", "5432"),
@@ -89,8 +101,9 @@ pub static ENGINES: [Engine; 4] = [
             ("DATABASE_CONNECTION_POOL_URL", "postgres://{user}:{password}@{host}:6432/{database}"),
             ("JDBC_DATABASE_URL", "jdbc:postgresql://{host}:5432/{database}?user={user}&password={password}"),
         ],
-    },
-    Engine {
+    };
+
+    pub const VALKEY: Self = Self {
         provider: "redis",
         process: "valkey",
         version: 8,
@@ -103,13 +116,17 @@ pub static ENGINES: [Engine; 4] = [
         instance_variable: "FLYNN_REDIS",
         password_variable: "REDIS_PASSWORD",
         admin_variable: "ADMIN_PASSWORD",
+        id_key: "VALKEY_ID",
+        is_dump_compressed: true,
+        addons: &["heroku-redis"],
         variables: &[
             ("REDIS_HOST", "{host}"),
             ("REDIS_PORT", "6379"),
             ("REDIS_URL", "redis://:{password}@{host}:6379"),
         ],
-    },
-    Engine {
+    };
+
+    pub const MARIADB: Self = Self {
         provider: "mysql",
         process: "mariadb",
         version: 11,
@@ -122,6 +139,9 @@ pub static ENGINES: [Engine; 4] = [
         instance_variable: "FLYNN_MYSQL",
         password_variable: "MYSQL_PWD",
         admin_variable: "ADMIN_PASSWORD",
+        id_key: "MARIADB_ID",
+        is_dump_compressed: false,
+        addons: &["jawsdb", "jawsdb-maria"],
         variables: &[
             ("MYSQL_HOST", "{host}"),
             ("MYSQL_USER", "{user}"),
@@ -130,8 +150,9 @@ pub static ENGINES: [Engine; 4] = [
             ("MYSQL_URL", MYSQL_URL),
             ("JAWSDB_URL", MYSQL_URL),
         ],
-    },
-    Engine {
+    };
+
+    pub const MONGODB: Self = Self {
         provider: "mongodb",
         process: "mongodb",
         version: 8,
@@ -144,6 +165,9 @@ pub static ENGINES: [Engine; 4] = [
         instance_variable: "FLYNN_MONGO",
         password_variable: "MONGO_PWD",
         admin_variable: "ADMIN_PASSWORD",
+        id_key: "MONGODB_ID",
+        is_dump_compressed: false,
+        addons: &[],
         variables: &[
             ("MONGO_HOST", "{host}"),
             ("MONGO_USER", "{user}"),
@@ -151,13 +175,16 @@ pub static ENGINES: [Engine; 4] = [
             ("DATABASE_URL", MONGODB_URL),
             ("MONGODB_URI", MONGODB_URL),
         ],
-    },
-];
+    };
 
-impl Engine {
     /// Returns the version that a new resource gets.
     pub fn of_provider(provider: &str) -> Option<&'static Self> {
         ENGINES.iter().find(|engine| engine.provider == provider)
+    }
+
+    /// Returns the key under which the peers publish their ids.
+    pub fn id_key(&self) -> IdKey {
+        IdKey(self.id_key.to_owned())
     }
 
     /// Returns the variable of [`DATABASES`] that has the id of the engine's image.
@@ -168,12 +195,9 @@ impl Engine {
 
 /// Returns our provider for one of Heroku's add-ons, such as `heroku-redis:mini`.
 pub fn provider_of_addon(plan: &str) -> Option<&'static str> {
-    match plan.split(':').next()? {
-        "heroku-postgresql" | "postgresql" => Some("postgres"),
-        "heroku-redis" => Some("redis"),
-        "jawsdb" | "jawsdb-maria" => Some("mysql"),
-        _ => None,
-    }
+    let addon = plan.split(':').next()?;
+    let engine = ENGINES.iter().find(|engine| engine.addons.contains(&addon))?;
+    Some(engine.provider)
 }
 
 /// Such as `flynn-postgres-17` for a shared instance, or `flynn-valkey-8-0a1b2c3d` for a dedicated one.

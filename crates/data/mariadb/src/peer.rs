@@ -6,15 +6,13 @@ use std::sync::Arc;
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
 use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, log_archive, tenants};
-use flynn_types::sirenia::{IdKey, Tunables};
+use flynn_types::engine::Engine;
+use flynn_types::sirenia::Tunables;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::MariaDb;
 use crate::{MariaDbError, Position, Settings, copy};
-
-/// The instance metadata key that holds the peer's id.
-const ID_KEY: &str = "MARIADB_ID";
 
 /// Why a peer exited without being shut down.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +35,7 @@ pub async fn run(
 ) -> Result<(), RunError> {
     let process = ServerProcess::lock(&settings.volume).await.map_err(MariaDbError::from)?;
     let files = VolumeFiles::open(&settings.volume).await.map_err(ApplianceError::from)?;
-    let key = IdKey(ID_KEY.to_owned());
+    let key = Engine::MARIADB.id_key();
     let database = Arc::new(MariaDb {
         settings,
         id: files.id().clone(),

@@ -8,12 +8,13 @@ use std::sync::LazyLock;
 
 use flynn_sirenia::View;
 use flynn_types::discoverd::Instance;
+use flynn_types::engine::Engine;
 use flynn_types::sirenia::{ClusterState, IdKey, PeerId};
 
 use crate::replica_set::{Change, Member, MemberState, ReplicaSet};
 
 /// The instance metadata key that holds the peer's id.
-pub(crate) static ID_KEY: LazyLock<IdKey> = LazyLock::new(|| IdKey("MONGODB_ID".to_owned()));
+pub(crate) static ID_KEY: LazyLock<IdKey> = LazyLock::new(|| Engine::MONGODB.id_key());
 /// Further members have no vote until they replace a voter.
 pub(crate) const VOTERS: usize = 3;
 /// The field of the cluster state with the last generation that began with a single survivor.

@@ -9,8 +9,8 @@ use flynn_identity::Rule;
 use flynn_sirenia::{
     Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, log_archive, tenants,
 };
-use flynn_types::engine::InstanceName;
-use flynn_types::sirenia::{IdKey, Role};
+use flynn_types::engine::{Engine, InstanceName};
+use flynn_types::sirenia::Role;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -20,9 +20,6 @@ use crate::lsn::WalPosition;
 use crate::quota::{self, Enforcer, Quotas};
 use crate::tenants::PostgresTenants;
 use crate::{pooler, tunables, upgrade};
-
-/// The instance metadata key that holds the peer's id.
-const ID_KEY: &str = "POSTGRES_ID";
 
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,7 +49,7 @@ pub enum RunError {
 pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), RunError> {
     std::fs::create_dir_all(&config.settings.volume).map_err(ApplianceError::from)?;
     let files = VolumeFiles::open(&config.settings.volume).await.map_err(ApplianceError::from)?;
-    let key = IdKey(ID_KEY.to_owned());
+    let key = Engine::POSTGRES.id_key();
     let database = Arc::new(Postgres::open(config.settings, files.id().clone(), key.clone()).await?);
     if !config.membership.singleton {
         database.check_free_space()?; // before other peers depend on this one

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
 use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, tenants};
-use flynn_types::sirenia::{IdKey, Tunables};
+use flynn_types::engine::Engine;
+use flynn_types::sirenia::Tunables;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::Valkey;
 use crate::{Settings, ValkeyError};
-
-/// The instance metadata key that holds the peer's id.
-const ID_KEY: &str = "VALKEY_ID";
 
 /// Why a peer exited without being shut down.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +39,7 @@ pub async fn run(
         membership.singleton = true;
         files = files.interchangeable();
     }
-    let key = IdKey(ID_KEY.to_owned());
+    let key = Engine::VALKEY.id_key();
     let database = Arc::new(Valkey::new(settings, process, files.id().clone(), key.clone()).await?);
 
     let has_data = database.has_data();

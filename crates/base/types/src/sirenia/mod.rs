@@ -12,6 +12,7 @@ pub use status::{Config, DatabaseInfo, PeerInfo, Role, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::discoverd::Instance;
+use crate::engine::{ENGINES, Engine};
 
 /// Identifies a peer by the UUID on its volume, which outlives its jobs and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -31,14 +32,7 @@ pub struct IdKey(pub String);
 impl IdKey {
     /// Returns the key that the peers of a process type publish, or `None` if it is not a replicated database.
     pub fn of_process_type(process_type: &str) -> Option<Self> {
-        let key = match process_type {
-            "postgres" => "POSTGRES_ID",
-            "mariadb" => "MARIADB_ID",
-            "valkey" => "VALKEY_ID",
-            "mongodb" => "MONGODB_ID",
-            _ => return None,
-        };
-        Some(Self(key.to_owned()))
+        ENGINES.iter().find(|engine| engine.process == process_type).map(Engine::id_key)
     }
 
     /// Returns an instance's peer id. Falls back to the instance id, which is derived from its address.
