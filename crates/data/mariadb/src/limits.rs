@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use flynn_sirenia::Disk;
 use flynn_sirenia::tenants::Tenant;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage, ReachedLimit};
 use tokio::time::Instant;
@@ -88,14 +89,6 @@ impl MariaDb {
         .await
     }
 
-    /// Returns how much one app may take of a disk that is down to its reserve.
-    fn disk_allowance(&self) -> io::Result<Option<u64>> {
-        let disk = rustix::fs::statvfs(&self.settings.volume)?;
-        let free = disk.f_bavail * disk.f_frsize;
-        let default_reserve = (disk.f_blocks * disk.f_frsize / 10).clamp(512 << 20, 20 << 30);
-        Ok((free < self.settings.disk_reserve_bytes.unwrap_or(default_reserve)).then_some(free / 8))
-    }
-
     pub(crate) async fn measure(&self, account: &Account) -> Result<DatabaseUsage> {
         let mut usage = DatabaseUsage::default();
         usage.role.clone_from(&account.tenant.user);
@@ -125,7 +118,7 @@ impl MariaDb {
         let mut sql = self.sql_if_writable().await?;
         let mut history = self.limit_history.lock().await;
         history.cancellations.retain(|_, at| at.elapsed() < CANCELLATION_TTL);
-        let allowance = self.disk_allowance()?;
+        let allowance = Disk::measure(&self.settings.volume, self.settings.disk_reserve_bytes)?.allowance();
         if allowance.is_none() {
             history.disk_shares.clear();
         }

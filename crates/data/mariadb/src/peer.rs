@@ -1,11 +1,10 @@
 //! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
-use std::process::ExitStatus;
 use std::sync::Arc;
 
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
-use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, log_archive, tenants};
+use flynn_sirenia::{Appliance, LocalServer, Membership, VolumeFiles, api, log_archive, tenants};
 use flynn_types::engine::Engine;
 use flynn_types::sirenia::Tunables;
 use tokio::net::TcpListener;
@@ -15,15 +14,7 @@ use crate::database::MariaDb;
 use crate::{MariaDbError, Position, Settings, copy};
 
 /// Why a peer exited without being shut down.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error(transparent)]
-    Appliance(#[from] ApplianceError),
-    #[error(transparent)]
-    Database(#[from] MariaDbError),
-    #[error("the server exited unexpectedly with {0}: see its log")]
-    Crashed(ExitStatus),
-}
+pub type RunError = flynn_sirenia::RunError<MariaDbError>;
 
 /// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
 /// deregisters.
@@ -33,8 +24,8 @@ pub async fn run(
     listener: TcpListener,
     shutdown: CancellationToken,
 ) -> Result<(), RunError> {
-    let process = ServerProcess::lock(&settings.volume).await.map_err(MariaDbError::from)?;
-    let files = VolumeFiles::open(&settings.volume).await.map_err(ApplianceError::from)?;
+    let process = ServerProcess::lock(&settings.volume).await.map_err(|err| RunError::Database(err.into()))?;
+    let files = VolumeFiles::open(&settings.volume).await?;
     let key = Engine::MARIADB.id_key();
     let database = Arc::new(MariaDb {
         settings,
@@ -60,13 +51,9 @@ pub async fn run(
     let routes = routes.merge(log_archive::endpoints().into_routes(database.clone(), appliance.identities()));
     let routes = routes.merge(copy::endpoints().into_routes(database.clone(), appliance.identities()));
 
-    let monitor = async {
-        tokio::select! {
-            status = database.process.wait_until_crashed() => RunError::Crashed(status),
-            never = database.monitor() => match never {},
-        }
-    };
-    appliance.serve(listener, routes, shutdown, monitor).await
+    let crashed = database.process.wait_until_crashed();
+    let monitor = async { match database.monitor().await {} };
+    appliance.serve(listener, routes, shutdown, crashed, monitor).await
 }
 
 /// Returns the access rules of a peer's API.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io;
 use std::time::Duration;
 
 use bson::{Document, doc};
+use flynn_sirenia::Disk;
 use flynn_sirenia::tenants::Tenant;
 use flynn_types::database::{DatabaseUsage, ReachedLimit};
 use flynn_types::error::with_causes;
@@ -100,7 +100,8 @@ impl Accounts {
     async fn enforce_once(&self, connection: &mut Connection) -> Result<()> {
         self.require_primary(connection).await?;
         let mut disk_shares = self.disk_shares.lock().await;
-        let allowance = self.disk_allowance()?;
+        let settings = &self.server.settings;
+        let allowance = Disk::measure(&settings.volume, settings.disk_reserve_bytes)?.allowance();
         if allowance.is_none() {
             disk_shares.clear();
         }
@@ -124,15 +125,6 @@ impl Accounts {
     /// Returns 0 for no limit.
     fn size_limit(&self, account: &Account) -> u64 {
         account.own_size_limit.unwrap_or(self.server.settings.default_size_bytes)
-    }
-
-    /// Returns how much one app may take of a disk that is down to its reserve.
-    fn disk_allowance(&self) -> io::Result<Option<u64>> {
-        let settings = &self.server.settings;
-        let disk = rustix::fs::statvfs(&settings.volume)?;
-        let free = disk.f_bavail * disk.f_frsize;
-        let default_reserve = (disk.f_blocks * disk.f_frsize / 10).clamp(512 << 20, 20 << 30);
-        Ok((free < settings.disk_reserve_bytes.unwrap_or(default_reserve)).then_some(free / 8))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
 use std::net::SocketAddr;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,15 +30,7 @@ pub struct PeerConfig {
 }
 
 /// Why a peer exited without being shut down.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error(transparent)]
-    Appliance(#[from] ApplianceError),
-    #[error(transparent)]
-    Database(#[from] PostgresError),
-    #[error("the server exited unexpectedly with {0}: see its log")]
-    Crashed(ExitStatus),
-}
+pub type RunError = flynn_sirenia::RunError<PostgresError>;
 
 /// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
 /// deregisters.
@@ -48,11 +39,12 @@ pub enum RunError {
 /// Fails on problems that need a repair or a restart of the process.
 pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), RunError> {
     std::fs::create_dir_all(&config.settings.volume).map_err(ApplianceError::from)?;
-    let files = VolumeFiles::open(&config.settings.volume).await.map_err(ApplianceError::from)?;
+    let files = VolumeFiles::open(&config.settings.volume).await?;
     let key = Engine::POSTGRES.id_key();
-    let database = Arc::new(Postgres::open(config.settings, files.id().clone(), key.clone()).await?);
+    let database = Postgres::open(config.settings, files.id().clone(), key.clone()).await;
+    let database = Arc::new(database.map_err(RunError::Database)?);
     if !config.membership.singleton {
-        database.check_free_space()?; // before other peers depend on this one
+        database.check_free_space().map_err(RunError::Database)?; // before other peers depend on this one
     }
 
     let pool_port = InstanceName::parse(&config.membership.service).and_then(|name| name.engine.pool_port);
@@ -75,14 +67,13 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
 
     let monitor = async {
         tokio::select! {
-            status = database.wait_until_crashed() => RunError::Crashed(status),
-            failed = database.monitor_standby() => failed.into(),
-            failed = monitor_primary(&database, &handle) => failed.into(),
+            failed = database.monitor_standby() => failed,
+            failed = monitor_primary(&database, &handle) => failed,
             never = enforcer.run() => match never {},
             never = pooler::run(&database, &handle, pool_address) => match never {},
         }
     };
-    appliance.serve(listener, routes, shutdown, monitor).await
+    appliance.serve(listener, routes, shutdown, database.wait_until_crashed(), monitor).await
 }
 
 /// Returns the access rules of a peer's API.

@@ -71,11 +71,6 @@ impl VolumeDir {
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
-    pub(crate) fn total_bytes(&self) -> io::Result<u64> {
-        let space = rustix::fs::statvfs(&self.root)?;
-        Ok(space.f_blocks.saturating_mul(space.f_frsize))
-    }
-
     /// The server inherits this lock, because it may outlive its peer.
     pub(crate) fn lock(&self) -> &Arc<File> {
         &self.lock

@@ -1,6 +1,7 @@
 //! Runs the parts of a peer that all engines share: its membership in the cluster, its HTTP API, and its orderly exit.
 
 use std::io;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ pub struct LocalServer<P> {
     pub default_tunables: Tunables,
 }
 
-/// Why a peer of any engine exited without being shut down.
+/// A failure of the parts that all engines share.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplianceError {
     #[error(transparent)]
@@ -62,6 +63,23 @@ pub enum ApplianceError {
     Peer(#[from] PeerFailed),
     #[error("the peer was removed from its cluster, but its job was not stopped: exiting so that it can be restarted")]
     Left,
+}
+
+/// Why a peer exited without being shut down. `E` is the error of its engine.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError<E> {
+    #[error(transparent)]
+    Appliance(#[from] ApplianceError),
+    #[error(transparent)]
+    Database(E),
+    #[error("the server exited unexpectedly with {0}: see its log")]
+    Crashed(ExitStatus),
+}
+
+impl<E> From<VolumeError> for RunError<E> {
+    fn from(err: VolumeError) -> Self {
+        Self::Appliance(err.into())
+    }
 }
 
 /// A peer that has joined its cluster.
@@ -100,15 +118,16 @@ impl<P: Position> Appliance<P> {
         self.identities.clone()
     }
 
-    /// Serves the API with the engine's own `routes`, until `shutdown` is cancelled, the peer fails, or the engine's `monitor`
-    /// returns a reason to leave. Then stops the server and deregisters.
-    pub async fn serve<E: From<ApplianceError> + std::error::Error + 'static>(
+    /// Serves the API with the engine's own `routes`, until `shutdown` is cancelled, the peer fails, the server has `crashed`, or
+    /// the engine's `monitor` returns a reason to leave. Then stops the server and deregisters.
+    pub async fn serve<E: std::error::Error + 'static>(
         self,
         listener: TcpListener,
         routes: Router,
         shutdown: CancellationToken,
+        crashed: impl Future<Output = ExitStatus>,
         monitor: impl Future<Output = E>,
-    ) -> Result<(), E> {
+    ) -> Result<(), RunError<E>> {
         let Self { mut peer, service, api, identities, linger } = self;
         let (handle, database) = (peer.handle(), api.database.clone());
         let stop_serving = CancellationToken::new();
@@ -118,7 +137,8 @@ impl<P: Position> Appliance<P> {
         let lifecycle = async {
             let result = tokio::select! {
                 () = shutdown.cancelled() => Ok(()),
-                failed = monitor => Err(failed),
+                status = crashed => Err(RunError::Crashed(status)),
+                failed = monitor => Err(RunError::Database(failed)),
                 failed = wait_until_stopped(&mut peer, linger) => Err(failed.into()),
                 never = service.evict_unreachable_partner(&handle) => match never {},
             };

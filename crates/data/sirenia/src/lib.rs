@@ -48,6 +48,7 @@ pub mod api;
 mod appliance;
 mod config;
 mod declare;
+mod disk;
 pub mod driver;
 mod event;
 mod health;
@@ -63,8 +64,9 @@ mod volume;
 
 use std::time::Duration;
 
-pub use appliance::{Appliance, ApplianceError, LocalServer, Membership};
+pub use appliance::{Appliance, ApplianceError, LocalServer, Membership, RunError};
 pub use declare::continue_alone;
+pub use disk::Disk;
 pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, PeerSnapshot, Views};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};
 pub use health::{Unhealthy, health};

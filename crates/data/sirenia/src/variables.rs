@@ -38,10 +38,23 @@ impl Variables<'_> {
 
     /// Returns the memory to size the server for: the job's limit, unless `SERVER_MEMORY` is lower.
     pub fn server_memory(&self) -> Result<u64, InvalidVariable> {
-        let machine = rustix::system::sysinfo();
         let own = self.size("SERVER_MEMORY")?.filter(|bytes| *bytes > 0);
-        let limits =
-            MEMORY_LIMIT_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
-        Ok(limits.chain(own).fold(machine.totalram * u64::from(machine.mem_unit), u64::min))
+        Ok(memory_limit().min(own.unwrap_or(u64::MAX)))
     }
+}
+
+/// Returns the memory limit of this job, or the machine's memory if that is less.
+pub fn memory_limit() -> u64 {
+    let machine = rustix::system::sysinfo();
+    let mut bytes = machine.totalram * u64::from(machine.mem_unit);
+
+    for path in MEMORY_LIMIT_FILES {
+        // Only one of the files exists, and it holds `max` if the job has no limit.
+        if let Ok(text) = std::fs::read_to_string(path)
+            && let Ok(limit) = text.trim().parse()
+        {
+            bytes = bytes.min(limit);
+        }
+    }
+    bytes
 }

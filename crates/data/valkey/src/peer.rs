@@ -1,11 +1,10 @@
 //! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
-use std::process::ExitStatus;
 use std::sync::Arc;
 
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
-use flynn_sirenia::{Appliance, ApplianceError, LocalServer, Membership, VolumeFiles, api, tenants};
+use flynn_sirenia::{Appliance, LocalServer, Membership, VolumeFiles, api, tenants};
 use flynn_types::engine::Engine;
 use flynn_types::sirenia::Tunables;
 use tokio::net::TcpListener;
@@ -15,15 +14,7 @@ use crate::database::Valkey;
 use crate::{Settings, ValkeyError};
 
 /// Why a peer exited without being shut down.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error(transparent)]
-    Appliance(#[from] ApplianceError),
-    #[error(transparent)]
-    Database(#[from] ValkeyError),
-    #[error("the server exited unexpectedly with {0}: see its log")]
-    Crashed(ExitStatus),
-}
+pub type RunError = flynn_sirenia::RunError<ValkeyError>;
 
 /// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
 /// deregisters.
@@ -33,14 +24,15 @@ pub async fn run(
     listener: TcpListener,
     shutdown: CancellationToken,
 ) -> Result<(), RunError> {
-    let process = ServerProcess::lock(&settings.volume).await.map_err(ValkeyError::from)?;
-    let mut files = VolumeFiles::open(&settings.volume).await.map_err(ApplianceError::from)?;
+    let process = ServerProcess::lock(&settings.volume).await.map_err(|err| RunError::Database(err.into()))?;
+    let mut files = VolumeFiles::open(&settings.volume).await?;
     if settings.cache {
         membership.singleton = true;
         files = files.interchangeable();
     }
     let key = Engine::VALKEY.id_key();
-    let database = Arc::new(Valkey::new(settings, process, files.id().clone(), key.clone()).await?);
+    let database =
+        Arc::new(Valkey::new(settings, process, files.id().clone(), key.clone()).await.map_err(RunError::Database)?);
 
     let has_data = database.has_data();
     let server =
@@ -48,13 +40,9 @@ pub async fn run(
     let appliance = Appliance::join(membership, server).await?;
     let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
 
-    let monitor = async {
-        tokio::select! {
-            status = database.process.wait_until_crashed() => RunError::Crashed(status),
-            never = database.monitor() => match never {},
-        }
-    };
-    appliance.serve(listener, routes, shutdown, monitor).await
+    let crashed = database.process.wait_until_crashed();
+    let monitor = async { match database.monitor().await {} };
+    appliance.serve(listener, routes, shutdown, crashed, monitor).await
 }
 
 /// Returns the access rules of a peer's API.

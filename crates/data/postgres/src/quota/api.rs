@@ -8,12 +8,12 @@ use axum::extract::{Path, State};
 use axum::http::Method;
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Right};
+use flynn_sirenia::Disk;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::discoverd::Instance;
 use flynn_types::error::{ApiError, with_causes};
 
 use super::Enforcer;
-use super::plan::Disk;
 
 /// Short, because no limit is applied meanwhile.
 const DISK_TIMEOUT: Duration = Duration::from_millis(500);

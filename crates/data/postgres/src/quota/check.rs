@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flynn_sirenia::Disk;
 use flynn_types::database::{DatabaseUsage, ReachedLimit};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::memory::REPORT_PERIOD;
-use super::plan::{self, Disk, Size, WriteBlock};
+use super::plan::{self, Size, WriteBlock};
 use super::tenants::{Record, Session, Tenant};
 use crate::sql::{Sql, SqlError};
 use crate::{Postgres, PostgresError};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flynn_database::owners::{self, Owner};
 use flynn_discoverd_client::Client as Discoverd;
-use flynn_sirenia::Handle;
+use flynn_sirenia::{Disk, Handle};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage, ReachedLimit};
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::Role;
@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 
 use super::check::{Check, History, Server};
 use super::memory::MemoryGuard;
-use super::plan::{self, Disk};
+use super::plan;
 use super::tenants::{self, Record, Tenant};
 use super::{Quotas, api};
 use crate::sql::{Sql, SqlError};
@@ -96,8 +96,7 @@ impl Enforcer {
     }
 
     pub(super) fn own_disk(&self) -> std::io::Result<Disk> {
-        let volume = &self.database.volume_dir;
-        Ok(Disk { free_bytes: volume.free_bytes()?, reserve_bytes: self.quotas.disk_reserve(volume.total_bytes()?) })
+        Disk::measure(&self.database.settings.volume, self.quotas.disk_reserve_bytes)
     }
 
     /// Stores the limits of a role, if it exists. The next pass applies them.

@@ -1,5 +1,6 @@
 //! Decides how much each app gets. Pure.
 
+use flynn_sirenia::Disk;
 use flynn_types::database::ReachedLimit;
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +8,6 @@ use serde::{Deserialize, Serialize};
 const FEW_CONNECTIONS: u64 = 5;
 /// The catalogues of a database do not shrink when its tables are dropped.
 const CATALOGUE_SLACK_BYTES: u64 = 1 << 20;
-
-/// The disk of one peer.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Disk {
-    pub(super) free_bytes: u64,
-    pub(super) reserve_bytes: u64,
-}
 
 /// Why a database takes no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,24 +25,6 @@ pub(super) struct Size {
     pub(super) baseline_bytes: u64,
     /// 0 for no limit.
     pub(super) limit_bytes: u64,
-}
-
-impl Disk {
-    /// Returns how much one app may take of a disk that is down to its reserve. The app that fills the disk exceeds this
-    /// soon, and leaves most of the reserve to the others.
-    pub(super) fn allowance(self) -> Option<u64> {
-        (self.free_bytes < self.reserve_bytes).then_some(self.free_bytes / 8)
-    }
-
-    /// Returns the disk that allows apps less. A large disk far below its reserve may still have more room than a small one.
-    pub(super) fn tighter(self, other: Self) -> Self {
-        std::cmp::min_by_key(self, other, |disk| disk.allowance().unwrap_or(u64::MAX))
-    }
-
-    /// Returns a standby's disk as it will be when it has caught up: it stores each change in the log and in the table.
-    pub(super) fn after_replaying(self, lag_bytes: u64) -> Self {
-        Self { free_bytes: self.free_bytes.saturating_sub(2 * lag_bytes), ..self }
-    }
 }
 
 impl WriteBlock {

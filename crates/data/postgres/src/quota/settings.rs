@@ -1,5 +1,6 @@
 //! The cluster's settings for the limits, which are environment variables of the database's app.
 
+use flynn_sirenia::variables::memory_limit;
 use flynn_types::resource::{ResourceType, parse_value};
 
 pub(crate) const DEFAULT_APP_CONNECTIONS: u64 = 100;
@@ -7,8 +8,6 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 /// With less, the server's own processes would fail.
 const MIN_QUERY_MEMORY: u64 = 128 * MIB;
-/// The limit of this job as it sees it with version 2 and version 1 of control groups.
-const MEMORY_LIMIT_FILES: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Quotas {
@@ -67,11 +66,6 @@ impl Quotas {
     pub(super) fn connection_budget(&self, max_connections: u64) -> u64 {
         max_connections.saturating_sub(self.reserved_connections.unwrap_or(max_connections / 5))
     }
-
-    /// The default is larger than the host's own reserve, so that `flynn pg psql` still starts to clean up.
-    pub(super) fn disk_reserve(&self, disk_bytes: u64) -> u64 {
-        self.disk_reserve_bytes.unwrap_or((disk_bytes / 10).clamp(512 * MIB, 20 * GIB))
-    }
 }
 
 fn count(vars: &impl Fn(&str) -> Option<String>, name: &'static str) -> Result<Option<u64>, InvalidQuota> {
@@ -86,12 +80,6 @@ fn size(vars: &impl Fn(&str) -> Option<String>, name: &'static str) -> Result<Op
         Ok(bytes) if bytes == 0 || bytes >= MIB => Ok(Some(bytes)),
         _ => Err(InvalidQuota { name, value, expected: "0, or a size such as 500MB or 20GB" }),
     }
-}
-
-fn memory_limit() -> u64 {
-    let machine = rustix::system::sysinfo();
-    let limits = MEMORY_LIMIT_FILES.iter().filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
-    limits.fold(machine.totalram * u64::from(machine.mem_unit), u64::min)
 }
 
 #[cfg(test)]
