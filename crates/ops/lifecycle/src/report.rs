@@ -1,6 +1,7 @@
 //! The state of a cluster on one screen. It needs no key of the hosts.
 
 mod advice;
+mod metrics;
 mod records;
 mod render;
 mod tasks;

@@ -1,6 +1,6 @@
-//! The report as text, and in the text format of Prometheus.
+//! The report as text.
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 
 use super::Report;
 
@@ -45,56 +45,6 @@ impl Display for Report {
     }
 }
 
-/// The labels and the value of a time series.
-type Sample = (String, String);
-
-fn sample(labels: &[(&str, &str)], value: impl Display) -> Sample {
-    let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let labels: Vec<_> = labels.iter().map(|(name, text)| format!("{name}=\"{}\"", escape(text))).collect();
-    (if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) }, value.to_string())
-}
-
-impl Report {
-    pub fn metrics(&self) -> String {
-        let mut text = String::new();
-        let mut gauge = |name: &str, help: &str, samples: Vec<Sample>| {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "# HELP flynn_{name} {help}\n# TYPE flynn_{name} gauge");
-            let _ = samples.iter().try_for_each(|(labels, value)| writeln!(text, "flynn_{name}{labels} {value}"));
-        };
-        gauge("healthy", "1 if all components respond.", vec![sample(&[], u8::from(self.healthy))]);
-        let states = self.hosts.iter().map(|host| {
-            sample(
-                &[("host", &host.id), ("state", host.state), ("version", host.version.as_deref().unwrap_or_default())],
-                1,
-            )
-        });
-        gauge("host_info", "The state and version of each host.", states.collect());
-        let disks = self
-            .hosts
-            .iter()
-            .filter_map(|host| Some(sample(&[("host", &host.id)], f64::from(host.disk_used_percent?) / 100.0)));
-        gauge("host_disk_used_ratio", "The used share of a host's fullest disk.", disks.collect());
-        let ready = self.peers.iter().filter(|peer| peer.ready).count();
-        gauge("postgres_ready_peers", "Peers that have caught up.", vec![sample(&[], ready)]);
-        gauge("postgres_desired_peers", "Peers that a whole cluster has.", vec![sample(&[], self.desired_peers)]);
-        let lags = self
-            .peers
-            .iter()
-            .filter_map(|peer| Some(sample(&[("host", &peer.host), ("role", peer.role)], peer.lag_bytes?)));
-        gauge("postgres_lag_bytes", "How far a peer's log is behind the newest.", lags.collect());
-        let ends = self.certificates.iter().map(|it| sample(&[("domain", &it.domain)], it.expires_at.timestamp()));
-        gauge("certificate_expiry_timestamp_seconds", "The end of each certificate that ends soon.", ends.collect());
-        let backup = self.last_backup.map_or(0, |at| at.timestamp());
-        gauge(
-            "last_backup_timestamp_seconds",
-            "0 if there is none, or the last one failed.",
-            vec![sample(&[], backup)],
-        );
-        text
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use chrono::{DateTime, TimeDelta};
@@ -102,16 +52,6 @@ mod tests {
     use super::super::records::{CertificateSource, Records};
     use super::super::{CertificateRow, HostRow};
     use super::*;
-
-    const ALERTS: &str = include_str!("../../../../../packaging/prometheus-alerts.yml");
-
-    #[test]
-    fn the_alert_rules_use_only_metrics_that_exist() {
-        let metrics = Report::default().metrics();
-        let words = ALERTS.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-        let names: Vec<_> = words.filter(|word| word.starts_with("flynn_")).collect();
-        assert!(names.len() > 5 && names.iter().all(|name| metrics.contains(&format!("# TYPE {name} "))), "{names:?}");
-    }
 
     #[test]
     fn an_operator_is_warned_of_disks_certificates_and_backups() {
