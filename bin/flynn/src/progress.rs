@@ -4,6 +4,8 @@ use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use flynn_types::size;
+
 use crate::output;
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -106,26 +108,24 @@ fn line(transferred: u64, total: Option<u64>, time: Duration, width: usize) -> S
     let rate = transferred as f64 / time.as_secs_f64().max(0.001);
     let fits = |text: &String| text.chars().count() < width;
     let Some(total) = total.filter(|total| *total > 0) else {
-        let detailed = format!("{}  {}/s", size(transferred as f64), size(rate));
-        return [detailed, size(transferred as f64)].into_iter().find(fits).unwrap_or_default();
+        let detailed = format!("{}  {}/s", size::decimal(transferred as f64), size::decimal(rate));
+        return [detailed, size::decimal(transferred as f64)].into_iter().find(fits).unwrap_or_default();
     };
     let done = (transferred as f64 / total as f64).min(1.0);
     let percent = format!("{:3.0} %", done * 100.0);
     let left = format!("{} left", format_duration(total.saturating_sub(transferred) as f64 / rate.max(1.0)));
-    let detailed =
-        format!("{percent}  {} of {}  {}/s  {left}", size(transferred as f64), size(total as f64), size(rate));
+    let detailed = format!(
+        "{percent}  {} of {}  {}/s  {left}",
+        size::decimal(transferred as f64),
+        size::decimal(total as f64),
+        size::decimal(rate)
+    );
     let room = width.saturating_sub(detailed.len() + "[]  ".len() + 1).min(*BAR.end());
     if BAR.contains(&room) {
         let full = (done * room as f64) as usize;
         return format!("[{}{}]  {detailed}", "=".repeat(full), " ".repeat(room - full));
     }
     [detailed, format!("{percent}  {left}"), percent].into_iter().find(fits).unwrap_or_default()
-}
-
-fn size(bytes: f64) -> String {
-    let units = [("GB", 1e9), ("MB", 1e6), ("kB", 1e3)];
-    let (unit, one) = units.into_iter().find(|(_, one)| bytes >= *one).unwrap_or(units[2]);
-    format!("{:.1} {unit}", bytes / one)
 }
 
 fn format_duration(seconds: f64) -> String {
@@ -158,7 +158,7 @@ mod tests {
             assert_eq!(shown(total, width), text, "{width}");
         }
         assert_eq!(line(0, None, Duration::ZERO, 80), "0.0 kB  0.0 kB/s");
-        assert_eq!((format_duration(3723.0), size(2.5e9)), ("1:02:03".to_owned(), "2.5 GB".to_owned()));
+        assert_eq!((format_duration(3723.0), size::decimal(2.5e9)), ("1:02:03".to_owned(), "2.5 GB".to_owned()));
     }
 
     #[test]

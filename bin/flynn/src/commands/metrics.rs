@@ -2,6 +2,7 @@
 
 use chrono::DateTime;
 use flynn_types::metrics::{AppMetrics, ClusterMetrics, MetricsQuery, Values};
+use flynn_types::size;
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -26,7 +27,6 @@ Options:
 ";
 
 const DEFAULT_STEPS: u32 = 15;
-const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let steps = arguments.value("--number").map_or(Ok(DEFAULT_STEPS), str::parse);
@@ -66,8 +66,8 @@ fn print_app(metrics: &AppMetrics) -> Result<(), Failure> {
     for (kind, process) in &metrics.processes {
         let columns = [
             Column("CPU", &process.cpu_percent, |percent| format!("{percent:.1}%")),
-            Column("MEMORY", &process.memory_bytes, size),
-            Column("LIMIT", &process.memory_limit_bytes, size),
+            Column("MEMORY", &process.memory_bytes, size::megabytes),
+            Column("LIMIT", &process.memory_limit_bytes, size::megabytes),
             Column("RESTARTS", &process.restarts, count),
         ];
         print_table(kind, &metrics.times, &columns)?;
@@ -80,10 +80,10 @@ fn print_hosts(metrics: &ClusterMetrics) -> Result<(), Failure> {
         let columns = [
             Column("LOAD", &host.load, |load| format!("{load:.2}")),
             Column("CORES", &host.cores, count),
-            Column("MEMORY", &host.memory_used_bytes, size),
-            Column("OF", &host.memory_total_bytes, size),
-            Column("DISK", &host.disk_used_bytes, size),
-            Column("OF", &host.disk_total_bytes, size),
+            Column("MEMORY", &host.memory_used_bytes, size::megabytes),
+            Column("OF", &host.memory_total_bytes, size::megabytes),
+            Column("DISK", &host.disk_used_bytes, size::megabytes),
+            Column("OF", &host.disk_total_bytes, size::megabytes),
         ];
         print_table(id, &metrics.times, &columns)?;
     }
@@ -112,9 +112,4 @@ fn count(value: f64) -> String {
 
 fn milliseconds(value: f64) -> String {
     format!("{}ms", value.ceil())
-}
-
-fn size(bytes: f64) -> String {
-    let megabytes = (bytes / MEGABYTE).ceil();
-    if megabytes < 10_000.0 { format!("{megabytes}MB") } else { format!("{:.1}GB", megabytes / 1024.0) }
 }

@@ -41,6 +41,7 @@ pub mod roster;
 pub mod router;
 pub mod secret;
 pub mod sirenia;
+pub mod size;
 pub mod source;
 pub mod sse;
 pub mod status;

@@ -141,27 +141,10 @@ pub fn parse_value(kind: ResourceType, text: &str) -> Result<i64, InvalidResourc
 
 /// Prints a limit as people read it: up to 4 significant digits and a binary unit for sizes.
 pub fn format_value(kind: ResourceType, value: i64) -> String {
-    if !matches!(kind, ResourceType::Memory | ResourceType::TempDisk) {
-        return value.to_string();
+    match kind {
+        ResourceType::Memory | ResourceType::TempDisk => crate::size::limit(value),
+        _ => value.to_string(),
     }
-    let mut scaled = value as f64;
-    let mut unit = "B";
-    for next in ["kB", "MB", "GB", "TB", "PB"] {
-        if scaled.abs() < 1024.0 {
-            break;
-        }
-        scaled /= 1024.0;
-        unit = next;
-    }
-    let decimals = match scaled.abs() {
-        x if x >= 1000.0 => 0,
-        x if x >= 100.0 => 1,
-        x if x >= 10.0 => 2,
-        _ => 3,
-    };
-    let text = format!("{scaled:.decimals$}");
-    let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    format!("{text}{unit}")
 }
 
 #[cfg(test)]

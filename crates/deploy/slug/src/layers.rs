@@ -8,6 +8,7 @@ use aws_lc_rs::digest::SHA512_256;
 use flynn_receiver_client::FileError;
 use flynn_types::build::{FOLDER, NewLayer};
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
+use flynn_types::size;
 
 use crate::dirs::BuildDirs;
 use crate::workspace::{Contents, Workspace};
@@ -89,7 +90,7 @@ pub(crate) fn pack(
     }
     run(squash)?;
     layers.push(Layer::from_file(file, String::new(), previous)?);
-    output::title(format_args!("Compiled slug size is {}", size(layers.iter().map(Layer::length).sum())));
+    output::title(format_args!("Compiled slug size is {}", size::binary(layers.iter().map(Layer::length).sum())));
     if !reused.is_empty() {
         output::line(format_args!("As in the last one: {}", reused.join(", ")));
     }
@@ -160,42 +161,6 @@ impl Layer {
         match self {
             Self::Reused(layer) => layer.length.unsigned_abs(),
             Self::New { params, .. } => params.length,
-        }
-    }
-}
-
-/// Four significant digits and a binary unit.
-fn size(bytes: u64) -> String {
-    #[expect(clippy::cast_precision_loss, reason = "four digits are shown")]
-    let mut value = bytes as f64;
-    let mut units = ["B", "KiB", "MiB", "GiB"].into_iter();
-    while value >= 1024.0 && units.len() > 1 {
-        value /= 1024.0;
-        units.next();
-    }
-    let before_point = if value < 10.0 {
-        1
-    } else if value < 100.0 {
-        2
-    } else if value < 1000.0 {
-        3
-    } else {
-        4
-    };
-    let digits = if bytes < 1024 { 0 } else { 4 - before_point };
-    format!("{value:.digits$} {}", units.next().unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_have_four_digits() {
-        for (bytes, expected) in
-            [(0, "0 B"), (1023, "1023 B"), (4096, "4.000 KiB"), (12_939_428, "12.34 MiB"), (1 << 30, "1.000 GiB")]
-        {
-            assert_eq!(size(bytes), expected);
         }
     }
 }
