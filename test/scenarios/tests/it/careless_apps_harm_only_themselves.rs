@@ -55,40 +55,6 @@ fn wait_for_output(shell: &Repository<'_>, line: &str, text: &str) {
     found.unwrap();
 }
 
-#[test]
-fn a_careless_app_takes_nothing_from_another_app_or_from_the_api() {
-    let mut platform = Platform::up(ClusterOptions { disk_bytes: Some(4 << 30), ..ClusterOptions::default() }).unwrap();
-    platform.client_delay = Duration::from_millis(100);
-    let host = platform.cluster.host(0);
-    let user = User::at(&platform).unwrap();
-    let shell = Repository::new(&platform, &user, "shell");
-
-    let shop = create_app(&platform, &shell, "orders", &[("writer", WELL_BEHAVED)]);
-    create_app(&platform, &shell, "careless", &[("leak", LEAK), ("transaction", OPEN_TRANSACTION)]);
-    the_promised_extensions_work(&shell);
-    the_server_gets_the_memory_of_a_small_host(&shell);
-    shell.run(&psql("careless", "CREATE TABLE things (name text) WITH (autovacuum_enabled = off)"));
-    shell.run(&format!("{}; flynn -a orders scale writer=1", psql("orders", "CREATE TABLE orders (id int)")));
-    platform.start_shop(&Platform::image("slugrunner").unwrap(), 1).unwrap();
-
-    let (((), requests), api_writes) = while_writing(&platform, &shop, &[0], |_| {
-        under_load(&platform, "shop", || {
-            it_leaks_connections(&shell, host);
-            it_runs_large_queries(&shell, host);
-            it_leaves_a_transaction_open(&shell);
-            it_forks_and_floods_its_log(&platform, &shell);
-            it_fills_the_disk(&shell, host);
-        })
-    });
-
-    assert!(requests.failed.is_empty(), "{:?}", requests.failed);
-    assert_eq!(api_writes.failures, [""; 0]);
-    assert_eq!(api_writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
-    let log = shell.run("flynn -a orders log");
-    assert!(log.contains("written") && !log.contains("FAILED"), "{log}");
-    platform.cluster.down().unwrap();
-}
-
 fn start_script(platform: &Platform, name: &str, script: &str) {
     let app = platform.create_app(name).unwrap();
     let process = json!({"args": ["sh", "-c", script]});
@@ -195,4 +161,43 @@ fn it_fills_the_disk(shell: &Repository<'_>, host: Host<'_>) {
     Report::wait_for_warning(host, "% full").unwrap();
     shell.run(&format!("rm {file}"));
     Report::wait_until_warning_is_gone(host, "% full").unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_careless_app_takes_nothing_from_another_app_or_from_the_api() {
+        let mut platform =
+            Platform::up(ClusterOptions { disk_bytes: Some(4 << 30), ..ClusterOptions::default() }).unwrap();
+        platform.client_delay = Duration::from_millis(100);
+        let host = platform.cluster.host(0);
+        let user = User::at(&platform).unwrap();
+        let shell = Repository::new(&platform, &user, "shell");
+
+        let shop = create_app(&platform, &shell, "orders", &[("writer", WELL_BEHAVED)]);
+        create_app(&platform, &shell, "careless", &[("leak", LEAK), ("transaction", OPEN_TRANSACTION)]);
+        the_promised_extensions_work(&shell);
+        the_server_gets_the_memory_of_a_small_host(&shell);
+        shell.run(&psql("careless", "CREATE TABLE things (name text) WITH (autovacuum_enabled = off)"));
+        shell.run(&format!("{}; flynn -a orders scale writer=1", psql("orders", "CREATE TABLE orders (id int)")));
+        platform.start_shop(&Platform::image("slugrunner").unwrap(), 1).unwrap();
+
+        let (((), requests), api_writes) = while_writing(&platform, &shop, &[0], |_| {
+            under_load(&platform, "shop", || {
+                it_leaks_connections(&shell, host);
+                it_runs_large_queries(&shell, host);
+                it_leaves_a_transaction_open(&shell);
+                it_forks_and_floods_its_log(&platform, &shell);
+                it_fills_the_disk(&shell, host);
+            })
+        });
+
+        assert!(requests.failed.is_empty(), "{:?}", requests.failed);
+        assert_eq!(api_writes.failures, [""; 0]);
+        assert_eq!(api_writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
+        let log = shell.run("flynn -a orders log");
+        assert!(log.contains("written") && !log.contains("FAILED"), "{log}");
+        platform.cluster.down().unwrap();
+    }
 }

@@ -66,56 +66,6 @@ fn an_operator_updates_three_hosts_while_users_work() {
     servers.platform.cluster.down().unwrap();
 }
 
-#[test]
-#[expect(clippy::print_stderr, reason = "the output explains a slow run")]
-fn a_broken_release_is_taken_back_with_the_reason() {
-    let (servers, _, update) = cluster(Servers::release_broken);
-    let platform = &servers.platform;
-    let release = || platform.call(Method::GET, "/apps/gitreceive/release", Value::Null).unwrap();
-    let before = release();
-    let started_at = Instant::now();
-    let (output, load) = under_load_via(platform, &HOSTS, "shop", || servers.refused(0, &update).unwrap());
-    eprintln!("{output}{:?}", started_at.elapsed());
-    assert_contains(&output, &["failed and was undone: deploying gitreceive failed", "/bin/flynn-system"]);
-    assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
-    assert_eq!(release(), before);
-    assert!(load.failed.is_empty(), "{:?}", load.failed);
-    servers.platform.cluster.down().unwrap();
-}
-
-/// Each kind of fault strikes once, shortly after a random step has begun.
-#[test]
-fn an_update_ends_on_one_version_after_a_crash_a_kill_and_a_power_cut() {
-    let (servers, shop, update) = cluster(Servers::release);
-    let platform = &servers.platform;
-    let mut rng = seeded_rng("update");
-    let mut moments = (0..STEPS).choose_multiple(&mut rng, 3);
-    moments.sort_unstable();
-    let mut faults: Vec<fn(&Servers, usize, usize)> = vec![kill_daemon, kill_system_job, cut_power];
-    let ((), writes) = while_writing(platform, &shop, &HOSTS, |_| {
-        let mut command = servers.command(0, &update).unwrap().stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(command.stdout.take().unwrap()).lines().map(Result::unwrap);
-        assert!(lines.any(|line| line.starts_with("downloading on")), "the update did not start");
-        // The update goes on without its command.
-        drop(lines);
-        for moment in moments {
-            wait_for_steps(&servers, moment);
-            std::thread::sleep(Duration::from_millis(rng.random_range(0..1500)));
-            faults.swap_remove(rng.random_range(0..faults.len()))(
-                &servers,
-                rng.random_range(0..HOSTS.len()),
-                rng.random_range(0..100),
-            );
-        }
-        command.wait().unwrap();
-        let version = servers.wait_for_one_version().unwrap();
-        assert!([FIRST, SECOND].contains(&version.as_str()), "{version}");
-    });
-    assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
-    platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
-    servers.platform.cluster.down().unwrap();
-}
-
 /// Waits until the update has changed this many hosts and apps, counting a host twice, or has ended.
 fn wait_for_steps(servers: &Servers, steps: usize) {
     let waited = wait_until(CHANGE_TIMEOUT * 2, "the update goes on", || {
@@ -148,4 +98,58 @@ fn cut_power(servers: &Servers, host: usize, _: usize) {
     let host = servers.platform.cluster.host(host);
     host.kill().unwrap();
     host.start().unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::print_stderr, reason = "the output explains a slow run")]
+    fn a_broken_release_is_taken_back_with_the_reason() {
+        let (servers, _, update) = cluster(Servers::release_broken);
+        let platform = &servers.platform;
+        let release = || platform.call(Method::GET, "/apps/gitreceive/release", Value::Null).unwrap();
+        let before = release();
+        let started_at = Instant::now();
+        let (output, load) = under_load_via(platform, &HOSTS, "shop", || servers.refused(0, &update).unwrap());
+        eprintln!("{output}{:?}", started_at.elapsed());
+        assert_contains(&output, &["failed and was undone: deploying gitreceive failed", "/bin/flynn-system"]);
+        assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
+        assert_eq!(release(), before);
+        assert!(load.failed.is_empty(), "{:?}", load.failed);
+        servers.platform.cluster.down().unwrap();
+    }
+
+    /// Each kind of fault strikes once, shortly after a random step has begun.
+    #[test]
+    fn an_update_ends_on_one_version_after_a_crash_a_kill_and_a_power_cut() {
+        let (servers, shop, update) = cluster(Servers::release);
+        let platform = &servers.platform;
+        let mut rng = seeded_rng("update");
+        let mut moments = (0..STEPS).choose_multiple(&mut rng, 3);
+        moments.sort_unstable();
+        let mut faults: Vec<fn(&Servers, usize, usize)> = vec![kill_daemon, kill_system_job, cut_power];
+        let ((), writes) = while_writing(platform, &shop, &HOSTS, |_| {
+            let mut command = servers.command(0, &update).unwrap().stdout(Stdio::piped()).spawn().unwrap();
+            let mut lines = BufReader::new(command.stdout.take().unwrap()).lines().map(Result::unwrap);
+            assert!(lines.any(|line| line.starts_with("downloading on")), "the update did not start");
+            // The update goes on without its command.
+            drop(lines);
+            for moment in moments {
+                wait_for_steps(&servers, moment);
+                std::thread::sleep(Duration::from_millis(rng.random_range(0..1500)));
+                faults.swap_remove(rng.random_range(0..faults.len()))(
+                    &servers,
+                    rng.random_range(0..HOSTS.len()),
+                    rng.random_range(0..100),
+                );
+            }
+            command.wait().unwrap();
+            let version = servers.wait_for_one_version().unwrap();
+            assert!([FIRST, SECOND].contains(&version.as_str()), "{version}");
+        });
+        assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+        servers.platform.cluster.down().unwrap();
+    }
 }

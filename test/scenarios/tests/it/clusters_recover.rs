@@ -67,34 +67,6 @@ fn with_traffic(
     assert!(load.failed.len() <= allowed, "{what}: {:?}", &load.failed[..load.failed.len().min(5)]);
 }
 
-/// Each round cuts the power of the current primary's host. The last host stays down: its jobs move to the others,
-/// except for the database peer, whose data is there.
-#[test]
-#[expect(clippy::print_stderr, reason = "the recovery times are a result")]
-fn the_cluster_converges_after_losing_each_host_whether_or_not_it_returns() {
-    let (platform, app) = three_hosts();
-    crate::users_push_code::a_build_loses_its_host(&platform);
-    platform.wait_until_converged(RETURN_TIMEOUT).unwrap();
-    let rounds = 3 * repeats().div_ceil(10);
-    for round in 1..=rounds {
-        let lost = platform.host_of(&platform.database().unwrap().primary.unwrap());
-        let host = platform.cluster.host(lost);
-        let what = format!("turn {round}, {}", host.id());
-        with_traffic(&platform, &app, lost, &what, |writer| {
-            let fails = |err: anyhow::Error| panic!("{what}: {err:#}\n{}", platform.cluster.logs());
-            writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap_or_else(fails);
-            host.lose_power().unwrap();
-            writer.wait_for_new_write(WRITE_OUTAGE_TIMEOUT).unwrap_or_else(fails);
-            let started_at = Instant::now();
-            if round < rounds {
-                host.start().unwrap();
-            }
-            platform.wait_until_converged(RETURN_TIMEOUT).unwrap_or_else(fails);
-            eprintln!("{what}: whole after {:.1?}", started_at.elapsed());
-        });
-    }
-}
-
 #[test]
 #[expect(clippy::print_stderr, reason = "the recovery times are a result")]
 fn all_hosts_without_power_come_back_in_any_order_at_other_addresses_with_all_apps_and_data() {
@@ -190,5 +162,37 @@ fn a_partitioned_primary_loses_no_acknowledged_write_and_rejoins() {
         acknowledged.push(first);
         acknowledged.retain(|n| !stored.contains(n));
         assert_eq!(acknowledged, [0; 0], "{what}: acknowledged by the old primary, and lost");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Each round cuts the power of the current primary's host. The last host stays down: its jobs move to the others,
+    /// except for the database peer, whose data is there.
+    #[test]
+    #[expect(clippy::print_stderr, reason = "the recovery times are a result")]
+    fn the_cluster_converges_after_losing_each_host_whether_or_not_it_returns() {
+        let (platform, app) = three_hosts();
+        crate::users_push_code::a_build_loses_its_host(&platform);
+        platform.wait_until_converged(RETURN_TIMEOUT).unwrap();
+        let rounds = 3 * repeats().div_ceil(10);
+        for round in 1..=rounds {
+            let lost = platform.host_of(&platform.database().unwrap().primary.unwrap());
+            let host = platform.cluster.host(lost);
+            let what = format!("turn {round}, {}", host.id());
+            with_traffic(&platform, &app, lost, &what, |writer| {
+                let fails = |err: anyhow::Error| panic!("{what}: {err:#}\n{}", platform.cluster.logs());
+                writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap_or_else(fails);
+                host.lose_power().unwrap();
+                writer.wait_for_new_write(WRITE_OUTAGE_TIMEOUT).unwrap_or_else(fails);
+                let started_at = Instant::now();
+                if round < rounds {
+                    host.start().unwrap();
+                }
+                platform.wait_until_converged(RETURN_TIMEOUT).unwrap_or_else(fails);
+                eprintln!("{what}: whole after {:.1?}", started_at.elapsed());
+            });
+        }
     }
 }

@@ -64,26 +64,6 @@ pub(crate) fn the_greeter_runs_with_exactly_its_rights(platform: &Platform) {
     assert_contains(&run_as(platform, "shop", "web", &script), &["flynn-greeter/instances/1 403"]);
 }
 
-#[test]
-fn a_failed_update_removes_the_components_that_it_added() {
-    let servers = Servers::boot(1).unwrap();
-    servers.release(FIRST).unwrap();
-    servers.release_with(SECOND, &format!("{GREETER}{CRASHER}")).unwrap();
-    servers.install(0, FIRST).unwrap();
-    servers.bootstrap().unwrap();
-    assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
-    let before = object_ids(&servers.platform);
-
-    let output = servers.refused(0, &format!("flynn-host update --tarball {SECOND}/flynn-{SECOND}.tar")).unwrap();
-
-    assert_contains(&output, &["routing greeter.demo.localhost to flynn-greeter", "removing flynn-greeter"]);
-    assert_contains(&output, &["failed and was undone: starting flynn-crasher failed", "exit status 7"]);
-    assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
-    assert_eq!(object_ids(&servers.platform), before);
-    assert!(!servers.run(0, "flynn-host ps").unwrap().contains("flynn-greeter"));
-    servers.platform.cluster.down().unwrap();
-}
-
 fn object_ids(platform: &Platform) -> Vec<String> {
     let mut ids = Vec::new();
     for path in ["/apps", "/routes", "/resources"] {
@@ -94,40 +74,68 @@ fn object_ids(platform: &Platform) -> Vec<String> {
     ids
 }
 
-#[test]
-fn an_operator_restores_deleted_components_without_a_router() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let user = User::at(&platform).unwrap();
-    let shell = Repository::new(&platform, &user, "shop");
-    let discoverd = Node::of(platform.cluster.host(0)).discoverd();
+mod slow {
+    use super::*;
 
-    // The router goes last, because these requests pass through it.
-    for app in ["gitreceive", "status", "blobstore"] {
-        platform.api(Method::DELETE, &format!("/apps/{app}?force=true"), None).unwrap();
-        let deleted = wait_until(CHANGE_TIMEOUT, "the app is deleted", || {
-            let status = platform.api(Method::GET, &format!("/apps/{app}"), None).unwrap().status;
-            if status == StatusCode::NOT_FOUND { Ok(()) } else { Err(app) }
-        });
-        deleted.unwrap();
+    #[test]
+    fn a_failed_update_removes_the_components_that_it_added() {
+        let servers = Servers::boot(1).unwrap();
+        servers.release(FIRST).unwrap();
+        servers.release_with(SECOND, &format!("{GREETER}{CRASHER}")).unwrap();
+        servers.install(0, FIRST).unwrap();
+        servers.bootstrap().unwrap();
+        assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
+        let before = object_ids(&servers.platform);
+
+        let output = servers.refused(0, &format!("flynn-host update --tarball {SECOND}/flynn-{SECOND}.tar")).unwrap();
+
+        assert_contains(&output, &["routing greeter.demo.localhost to flynn-greeter", "removing flynn-greeter"]);
+        assert_contains(&output, &["failed and was undone: starting flynn-crasher failed", "exit status 7"]);
+        assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
+        assert_eq!(object_ids(&servers.platform), before);
+        assert!(!servers.run(0, "flynn-host ps").unwrap().contains("flynn-greeter"));
+        servers.platform.cluster.down().unwrap();
     }
-    platform.api(Method::DELETE, "/apps/router?force=true", None).unwrap();
-    let stopped = wait_until(CHANGE_TIMEOUT, "the router is gone", || {
-        if block_on(discoverd.instances("router-api")).unwrap().is_empty() { Ok(()) } else { Err("it is registered") }
-    });
-    stopped.unwrap();
 
-    let fix = format!("flynn-host fix --min-hosts 1 --images {}", platform.images.display());
-    assert_contains(&shell.run(&format!("{fix} --dry-run")), &["would restore router"]);
-    assert_contains(
-        &shell.refused("flynn-host fix --min-hosts 1 --images /none"),
-        &["the image gitreceive is missing"],
-    );
-    assert_contains(&shell.run(&fix), &["deploying router", "cluster fix complete"]);
+    #[test]
+    fn an_operator_restores_deleted_components_without_a_router() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        let shell = Repository::new(&platform, &user, "shop");
+        let discoverd = Node::of(platform.cluster.host(0)).discoverd();
 
-    platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
-    shell.commit("index.html", "shop");
-    shell.run("flynn create shop; git push flynn main");
-    platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
-    assert_eq!(shell.run(&fix), "cluster fix complete\n");
-    platform.cluster.down().unwrap();
+        // The router goes last, because these requests pass through it.
+        for app in ["gitreceive", "status", "blobstore"] {
+            platform.api(Method::DELETE, &format!("/apps/{app}?force=true"), None).unwrap();
+            let deleted = wait_until(CHANGE_TIMEOUT, "the app is deleted", || {
+                let status = platform.api(Method::GET, &format!("/apps/{app}"), None).unwrap().status;
+                if status == StatusCode::NOT_FOUND { Ok(()) } else { Err(app) }
+            });
+            deleted.unwrap();
+        }
+        platform.api(Method::DELETE, "/apps/router?force=true", None).unwrap();
+        let stopped = wait_until(CHANGE_TIMEOUT, "the router is gone", || {
+            if block_on(discoverd.instances("router-api")).unwrap().is_empty() {
+                Ok(())
+            } else {
+                Err("it is registered")
+            }
+        });
+        stopped.unwrap();
+
+        let fix = format!("flynn-host fix --min-hosts 1 --images {}", platform.images.display());
+        assert_contains(&shell.run(&format!("{fix} --dry-run")), &["would restore router"]);
+        assert_contains(
+            &shell.refused("flynn-host fix --min-hosts 1 --images /none"),
+            &["the image gitreceive is missing"],
+        );
+        assert_contains(&shell.run(&fix), &["deploying router", "cluster fix complete"]);
+
+        platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
+        shell.commit("index.html", "shop");
+        shell.run("flynn create shop; git push flynn main");
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+        assert_eq!(shell.run(&fix), "cluster fix complete\n");
+        platform.cluster.down().unwrap();
+    }
 }

@@ -133,84 +133,88 @@ fn assert_fails_with(user: &User<'_>, words: &[&str], seconds: Range<u64>, parts
 const CRASHES: &str = "[ \"$BROKEN\" = yes ] && { echo cannot find the configuration; exit 3; }; ";
 const CRASHED: &[&str] = &["web job failed to start: exit status 3", "cannot find the configuration"];
 
-#[test]
-fn commands_end_with_the_reason_why_jobs_do_not_run() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let user = User::at(&platform).unwrap();
-    let (platform, user) = (&platform, &user);
-    let running = |name: &str| {
-        let app = app(platform, "one-by-one", name);
-        let release = platform.release(&app, &format!("{CRASHES}{}", server("well"))).unwrap();
-        platform.set_release(&app, &release).unwrap();
-        platform.scale(&app, &release, "web", 1).unwrap();
-        platform.wait_for_response(name, "well", CHANGE_TIMEOUT).unwrap();
-        app
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let app = app(platform, "one-by-one", "crashing");
-            let release = platform.release(&app, "echo cannot find the configuration; exit 3").unwrap();
+mod slow {
+    use super::*;
+
+    #[test]
+    fn commands_end_with_the_reason_why_jobs_do_not_run() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        let (platform, user) = (&platform, &user);
+        let running = |name: &str| {
+            let app = app(platform, "one-by-one", name);
+            let release = platform.release(&app, &format!("{CRASHES}{}", server("well"))).unwrap();
             platform.set_release(&app, &release).unwrap();
-            assert_fails_with(user, &["-a", "crashing", "scale", "web=2"], 0..30, CRASHED);
-            wait_until(CHANGE_TIMEOUT, "the jobs are listed with the reason", || {
-                let jobs = user.flynn(["-a", "crashing", "ps"]).map_err(|err| err.to_string())?.text();
-                if jobs.contains("REASON") && jobs.contains("exit status 3") { Ok(()) } else { Err(jobs) }
-            })
-            .unwrap();
+            platform.scale(&app, &release, "web", 1).unwrap();
+            platform.wait_for_response(name, "well", CHANGE_TIMEOUT).unwrap();
+            app
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let app = app(platform, "one-by-one", "crashing");
+                let release = platform.release(&app, "echo cannot find the configuration; exit 3").unwrap();
+                platform.set_release(&app, &release).unwrap();
+                assert_fails_with(user, &["-a", "crashing", "scale", "web=2"], 0..30, CRASHED);
+                wait_until(CHANGE_TIMEOUT, "the jobs are listed with the reason", || {
+                    let jobs = user.flynn(["-a", "crashing", "ps"]).map_err(|err| err.to_string())?.text();
+                    if jobs.contains("REASON") && jobs.contains("exit status 3") { Ok(()) } else { Err(jobs) }
+                })
+                .unwrap();
+            });
+            scope.spawn(|| {
+                running("picky");
+                let reason = "cannot start a web job: no host has tag disk=nvme";
+                assert_fails_with(user, &["-a", "picky", "scale", "web=2,disk=nvme"], 28..50, &[reason]);
+                let jobs = user.flynn(["-a", "picky", "ps"]).unwrap().text();
+                assert_contains(&jobs, &["no host has tag disk=nvme"]);
+                // The scale request can be reverted.
+                succeeds(user, &["-a", "picky", "scale", "web=0"]);
+            });
+            scope.spawn(|| {
+                let app = running("greedy");
+                let mut web = Platform::web(&app, &server("greedy"));
+                web["resources"] = json!({"memory": {"request": 1_i64 << 50, "limit": 1_i64 << 50}});
+                let oversized = platform.release_of(&app, busybox(), web).unwrap();
+                let reason = "it requests 1PB of memory, and the largest host, host1, has ";
+                assert_fails_with(
+                    user,
+                    &["-a", "greedy", "release", "rollback", "--yes", &oversized.id],
+                    28..50,
+                    &[reason],
+                );
+                platform.wait_for_response("greedy", "well", CHANGE_TIMEOUT).unwrap();
+                platform.set_release(&app, &oversized).unwrap();
+                assert_fails_with(user, &["-a", "greedy", "scale", "web=1"], 28..50, &[reason]);
+            });
+            scope.spawn(|| {
+                running("configured");
+                assert_fails_with(user, &["-a", "configured", "env", "set", "BROKEN=yes"], 0..40, CRASHED);
+                platform.wait_for_response("configured", "well", CHANGE_TIMEOUT).unwrap();
+            });
+            scope.spawn(|| {
+                let site = Repository::new(platform, user, "pushed");
+                site.commit("index.html", "one\n");
+                site.run("flynn create pushed; git push flynn main");
+                site.commit("Procfile", "web: echo cannot find the configuration; exit 3\n");
+                assert_contains(&site.refused("git push flynn main"), CRASHED);
+                platform.wait_for_response("pushed", "one", CHANGE_TIMEOUT).unwrap();
+            });
+            scope.spawn(|| {
+                let dir = platform.cluster.dir().join("image");
+                std::fs::create_dir_all(&dir).unwrap();
+                let run = |line: &str| user.shell(&dir, line).unwrap().output().unwrap();
+                let build_output = run(crate::images_are_pushed::IMAGE);
+                assert!(build_output.status.success(), "{build_output:?}");
+                let started_at = "flynn create image; flynn -a image docker push image.tar; flynn -a image scale app=1";
+                let created = run(started_at);
+                assert!(created.status.success(), "{created:?}");
+                let broken =
+                    run("sed -i 's/\"httpd\"/\"sh\", \"-c\", \"echo cannot find the configuration; exit 3\"/' config.json
+                    tar -cf broken.tar manifest.json config.json one.tar two.tar; flynn -a image docker push broken.tar");
+                assert_eq!(broken.status.code(), Some(1), "{broken:?}");
+                assert_contains(&String::from_utf8_lossy(&broken.stdout), &["app job failed to start: exit status 3"]);
+                platform.wait_for_response("image", "second", CHANGE_TIMEOUT).unwrap();
+            });
         });
-        scope.spawn(|| {
-            running("picky");
-            let reason = "cannot start a web job: no host has tag disk=nvme";
-            assert_fails_with(user, &["-a", "picky", "scale", "web=2,disk=nvme"], 28..50, &[reason]);
-            let jobs = user.flynn(["-a", "picky", "ps"]).unwrap().text();
-            assert_contains(&jobs, &["no host has tag disk=nvme"]);
-            // The scale request can be reverted.
-            succeeds(user, &["-a", "picky", "scale", "web=0"]);
-        });
-        scope.spawn(|| {
-            let app = running("greedy");
-            let mut web = Platform::web(&app, &server("greedy"));
-            web["resources"] = json!({"memory": {"request": 1_i64 << 50, "limit": 1_i64 << 50}});
-            let oversized = platform.release_of(&app, busybox(), web).unwrap();
-            let reason = "it requests 1PB of memory, and the largest host, host1, has ";
-            assert_fails_with(
-                user,
-                &["-a", "greedy", "release", "rollback", "--yes", &oversized.id],
-                28..50,
-                &[reason],
-            );
-            platform.wait_for_response("greedy", "well", CHANGE_TIMEOUT).unwrap();
-            platform.set_release(&app, &oversized).unwrap();
-            assert_fails_with(user, &["-a", "greedy", "scale", "web=1"], 28..50, &[reason]);
-        });
-        scope.spawn(|| {
-            running("configured");
-            assert_fails_with(user, &["-a", "configured", "env", "set", "BROKEN=yes"], 0..40, CRASHED);
-            platform.wait_for_response("configured", "well", CHANGE_TIMEOUT).unwrap();
-        });
-        scope.spawn(|| {
-            let site = Repository::new(platform, user, "pushed");
-            site.commit("index.html", "one\n");
-            site.run("flynn create pushed; git push flynn main");
-            site.commit("Procfile", "web: echo cannot find the configuration; exit 3\n");
-            assert_contains(&site.refused("git push flynn main"), CRASHED);
-            platform.wait_for_response("pushed", "one", CHANGE_TIMEOUT).unwrap();
-        });
-        scope.spawn(|| {
-            let dir = platform.cluster.dir().join("image");
-            std::fs::create_dir_all(&dir).unwrap();
-            let run = |line: &str| user.shell(&dir, line).unwrap().output().unwrap();
-            let build_output = run(crate::images_are_pushed::IMAGE);
-            assert!(build_output.status.success(), "{build_output:?}");
-            let started_at = "flynn create image; flynn -a image docker push image.tar; flynn -a image scale app=1";
-            let created = run(started_at);
-            assert!(created.status.success(), "{created:?}");
-            let broken =
-                run("sed -i 's/\"httpd\"/\"sh\", \"-c\", \"echo cannot find the configuration; exit 3\"/' config.json
-                tar -cf broken.tar manifest.json config.json one.tar two.tar; flynn -a image docker push broken.tar");
-            assert_eq!(broken.status.code(), Some(1), "{broken:?}");
-            assert_contains(&String::from_utf8_lossy(&broken.stdout), &["app job failed to start: exit status 3"]);
-            platform.wait_for_response("image", "second", CHANGE_TIMEOUT).unwrap();
-        });
-    });
+    }
 }

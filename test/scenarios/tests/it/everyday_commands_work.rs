@@ -9,19 +9,6 @@ use crate::documented_commands_work::prepare;
 
 const SCRIPTS: [&str; 4] = ["app-data", "deployments", "heroku-habits", "remote-deploys"];
 
-#[test]
-fn users_live_with_their_apps_after_the_first_push() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let user = User::at(&platform).unwrap();
-    prepare(&platform, &user, &platform.cluster.dir().join("work"));
-
-    let failures = std::thread::scope(|scope| {
-        let threads = SCRIPTS.each_ref().map(|script| scope.spawn(|| failures_of(&platform, &user, script)));
-        threads.map(|thread| thread.join().unwrap()).concat()
-    });
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
 /// Runs each test of a script with a timeout of its own, and returns the output of those that fail.
 fn failures_of(platform: &Platform, user: &User<'_>, script: &str) -> Vec<String> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cases");
@@ -35,4 +22,21 @@ fn failures_of(platform: &Platform, user: &User<'_>, script: &str) -> Vec<String
         (!output.status.success()).then(|| format!("{name}:\n{}", String::from_utf8_lossy(&output.stdout)))
     };
     names.into_iter().filter_map(failure_of).collect()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn users_live_with_their_apps_after_the_first_push() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        prepare(&platform, &user, &platform.cluster.dir().join("work"));
+
+        let failures = std::thread::scope(|scope| {
+            let threads = SCRIPTS.each_ref().map(|script| scope.spawn(|| failures_of(&platform, &user, script)));
+            threads.map(|thread| thread.join().unwrap()).concat()
+        });
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+    }
 }

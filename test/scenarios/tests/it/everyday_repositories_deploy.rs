@@ -32,21 +32,6 @@ page -w '%{http_code} ' -H "If-None-Match: $old"
 page -w '%{http_code}' -H "If-None-Match: $(page -w '%header{etag}')"
 "#;
 
-#[test]
-fn everyday_repositories_deploy() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let user = User::at(&platform).unwrap();
-    let code = Repository::new(&platform, &user, "code");
-    one_folder_is_built_by_a_dockerfile_from_windows(&platform, &code);
-    a_failing_heredoc_script_fails_the_push(&code);
-    another_folder_is_a_static_site(&platform, &code);
-    a_rebuilt_page_gets_a_new_etag(&platform, &code);
-    an_app_stays_on_its_stack_until_it_is_moved(&code);
-    content_that_git_does_not_push_is_named(&code);
-    code_without_a_process_type_is_not_called_deployed(&code);
-    a_new_app_gets_the_secret_that_its_framework_needs(&code);
-}
-
 fn one_folder_is_built_by_a_dockerfile_from_windows(platform: &Platform, code: &Repository<'_>) {
     code.write("apps/api/Dockerfile.prod", &utf16(DOCKERFILE));
     code.write("apps/api/.dockerignore", &utf16("notes.txt\n"));
@@ -151,4 +136,23 @@ fn a_new_app_gets_the_secret_that_its_framework_needs(code: &Repository<'_>) {
         &code.run("flynn env unset APP_KEY; flynn build again"),
         &["may need a secret: flynn env set APP_KEY="],
     );
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn everyday_repositories_deploy() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        let code = Repository::new(&platform, &user, "code");
+        one_folder_is_built_by_a_dockerfile_from_windows(&platform, &code);
+        a_failing_heredoc_script_fails_the_push(&code);
+        another_folder_is_a_static_site(&platform, &code);
+        a_rebuilt_page_gets_a_new_etag(&platform, &code);
+        an_app_stays_on_its_stack_until_it_is_moved(&code);
+        content_that_git_does_not_push_is_named(&code);
+        code_without_a_process_type_is_not_called_deployed(&code);
+        a_new_app_gets_the_secret_that_its_framework_needs(&code);
+    }
 }

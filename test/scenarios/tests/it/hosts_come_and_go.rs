@@ -276,40 +276,45 @@ fn a_single_host_grows_to_four_and_one_is_drained_and_removed_without_a_failed_r
     platform.cluster.down().unwrap();
 }
 
-#[test]
-fn a_cluster_grows_is_patched_loses_a_host_and_shrinks_without_losing_a_write() {
-    let platform = first_of_five_hosts();
-    let user = User::at(&platform).unwrap();
-    let (operator, shop) = start_apps(&platform, &user);
+mod slow {
+    use super::*;
 
-    let ((loss, load), writes) = while_writing(&platform, &shop, &[0], |writer| {
-        under_load(&platform, "shop", || {
-            operator.one_host_becomes_three();
-            operator.join(3);
-            operator.a_host_is_drained();
-            operator.a_host_is_patched();
-            let began_at = Instant::now();
-            let lost = operator.a_host_is_lost_and_replaced();
-            let loss = began_at..Instant::now();
-            operator.hosts_are_removed(lost);
-            writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
-            loss
-        })
-    });
-    assert_eq!(writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
-    assert!(load.failed.iter().all(|failure| loss.contains(&failure.at)), "{:?}", load.failed);
-    operator.peers();
-    assert!(operator.diary().1 >= 2);
-    platform.wait_for_response("site", "pushed", CHANGE_TIMEOUT).unwrap();
+    #[test]
+    fn a_cluster_grows_is_patched_loses_a_host_and_shrinks_without_losing_a_write() {
+        let platform = first_of_five_hosts();
+        let user = User::at(&platform).unwrap();
+        let (operator, shop) = start_apps(&platform, &user);
 
-    operator.run("flynn cluster backup --file ../backup.tar");
-    operator.wait_for_report("the backup is recorded", |report| !report["last_backup"].is_null());
-    assert_contains(&operator.run("flynn-host status"), &["primary", "0 bytes", "removed", "Last backup: 20"]);
-    assert_contains(&operator.run("flynn-host status --metrics"), &["flynn_postgres_ready_peers 3"]);
-    assert_contains(&platform.get("status", "/metrics").unwrap().text(), &["flynn_healthy 1"]);
-    assert_contains(&platform.get("status", "/report").unwrap().text(), &["POSTGRES"]);
-    let text: String = blocks(PAGE).into_iter().map(|block| block.text).collect();
-    let untyped: Vec<_> = text.lines().filter(|line| !operator.typed.lock().contains(&without_numbers(line))).collect();
-    assert_eq!(untyped, [""; 0]);
-    platform.cluster.down().unwrap();
+        let ((loss, load), writes) = while_writing(&platform, &shop, &[0], |writer| {
+            under_load(&platform, "shop", || {
+                operator.one_host_becomes_three();
+                operator.join(3);
+                operator.a_host_is_drained();
+                operator.a_host_is_patched();
+                let began_at = Instant::now();
+                let lost = operator.a_host_is_lost_and_replaced();
+                let loss = began_at..Instant::now();
+                operator.hosts_are_removed(lost);
+                writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
+                loss
+            })
+        });
+        assert_eq!(writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
+        assert!(load.failed.iter().all(|failure| loss.contains(&failure.at)), "{:?}", load.failed);
+        operator.peers();
+        assert!(operator.diary().1 >= 2);
+        platform.wait_for_response("site", "pushed", CHANGE_TIMEOUT).unwrap();
+
+        operator.run("flynn cluster backup --file ../backup.tar");
+        operator.wait_for_report("the backup is recorded", |report| !report["last_backup"].is_null());
+        assert_contains(&operator.run("flynn-host status"), &["primary", "0 bytes", "removed", "Last backup: 20"]);
+        assert_contains(&operator.run("flynn-host status --metrics"), &["flynn_postgres_ready_peers 3"]);
+        assert_contains(&platform.get("status", "/metrics").unwrap().text(), &["flynn_healthy 1"]);
+        assert_contains(&platform.get("status", "/report").unwrap().text(), &["POSTGRES"]);
+        let text: String = blocks(PAGE).into_iter().map(|block| block.text).collect();
+        let untyped: Vec<_> =
+            text.lines().filter(|line| !operator.typed.lock().contains(&without_numbers(line))).collect();
+        assert_eq!(untyped, [""; 0]);
+        platform.cluster.down().unwrap();
+    }
 }

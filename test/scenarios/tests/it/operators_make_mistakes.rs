@@ -18,31 +18,6 @@ pub(crate) fn follow_advice(shell: &Repository<'_>, host: Host<'_>, problem: &st
     output
 }
 
-#[test]
-fn no_command_removes_a_part_of_the_platform_and_the_advice_of_the_status_works() {
-    let platform = Platform::hosts(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    assert_contains(&platform.bootstrap().unwrap(), &["Every machine in 10.99.0.0/24 may join"]);
-    let host = platform.cluster.host(0);
-    let user = User::at(&platform).unwrap();
-    let shell = Repository::new(&platform, &user, "shop");
-    shell.commit("index.html", "shop");
-    shell.run("flynn create shop; git push flynn main");
-    Report::wait_until_replicated(host).unwrap();
-
-    parts_of_the_platform_stay(&shell);
-    fix_restores_a_part_that_was_removed_by_force(&platform, &shell);
-    only_one_of_two_drains_at_once_begins(&platform, &shell);
-    a_host_returns_with_an_empty_disk(&platform);
-    follow_advice(&shell, host, "there is no backup");
-    certificates_end(&shell, host);
-
-    platform.cluster.host(2).kill().unwrap();
-    follow_advice(&shell, host, "host3 is down");
-    assert_contains(&shell.refused("flynn-host drain host2"), &["was not started", "add or start a host"]);
-    platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
-    platform.cluster.down().unwrap();
-}
-
 fn parts_of_the_platform_stay(shell: &Repository<'_>) {
     for (line, rule) in [
         ("flynn -a router scale app=0", "needs at least app=1"),
@@ -121,4 +96,33 @@ fn certificates_end(shell: &Repository<'_>, host: Host<'_>) {
     follow_advice(shell, host, "the certificate of www.shop.test ends on");
     shell.run("flynn cluster certificate --tls-cert ../day.pem --tls-key ../day.key --ca-cert ../day.pem");
     follow_advice(shell, host, ".demo.localhost ends on");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn no_command_removes_a_part_of_the_platform_and_the_advice_of_the_status_works() {
+        let platform = Platform::hosts(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+        assert_contains(&platform.bootstrap().unwrap(), &["Every machine in 10.99.0.0/24 may join"]);
+        let host = platform.cluster.host(0);
+        let user = User::at(&platform).unwrap();
+        let shell = Repository::new(&platform, &user, "shop");
+        shell.commit("index.html", "shop");
+        shell.run("flynn create shop; git push flynn main");
+        Report::wait_until_replicated(host).unwrap();
+
+        parts_of_the_platform_stay(&shell);
+        fix_restores_a_part_that_was_removed_by_force(&platform, &shell);
+        only_one_of_two_drains_at_once_begins(&platform, &shell);
+        a_host_returns_with_an_empty_disk(&platform);
+        follow_advice(&shell, host, "there is no backup");
+        certificates_end(&shell, host);
+
+        platform.cluster.host(2).kill().unwrap();
+        follow_advice(&shell, host, "host3 is down");
+        assert_contains(&shell.refused("flynn-host drain host2"), &["was not started", "add or start a host"]);
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+        platform.cluster.down().unwrap();
+    }
 }

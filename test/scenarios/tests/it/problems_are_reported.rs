@@ -44,59 +44,63 @@ fn expect_messages(shop: &Repository<'_>, titles: &[&str]) {
     }
 }
 
-#[test]
-fn a_crash_and_its_end_are_reported_once_while_the_database_fails_over() {
-    let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
-    let primary = platform.host_of(&platform.database().unwrap().primary.unwrap());
-    let (doomed, survivor) = (platform.cluster.host(primary), platform.cluster.host((primary + 1) % 3));
-    platform.use_router_of((primary + 1) % 3);
-    let user = User::on(&platform, survivor).unwrap();
-    let shop = Repository::new(&platform, &user, "shop");
-    shop.commit("Procfile", "worker: echo working; sleep ${LIFETIME:-1}; exit 3");
-    shop.run("flynn create shop; git push flynn main; flynn deployment min-uptime 0");
-    let _receivers = start_receivers(survivor, &shop, "app-crashing,host-down");
+mod slow {
+    use super::*;
 
-    shop.run("flynn scale --no-wait worker=1");
-    expect_messages(&shop, &["shop is crashing"]);
-    // A sender that dies between a message and its record may repeat the message.
-    shop.run("while flynn notification | grep never; do sleep 0.1; done");
+    #[test]
+    fn a_crash_and_its_end_are_reported_once_while_the_database_fails_over() {
+        let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+        platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
+        let primary = platform.host_of(&platform.database().unwrap().primary.unwrap());
+        let (doomed, survivor) = (platform.cluster.host(primary), platform.cluster.host((primary + 1) % 3));
+        platform.use_router_of((primary + 1) % 3);
+        let user = User::on(&platform, survivor).unwrap();
+        let shop = Repository::new(&platform, &user, "shop");
+        shop.commit("Procfile", "worker: echo working; sleep ${LIFETIME:-1}; exit 3");
+        shop.run("flynn create shop; git push flynn main; flynn deployment min-uptime 0");
+        let _receivers = start_receivers(survivor, &shop, "app-crashing,host-down");
 
-    doomed.kill().unwrap();
-    let down = format!("{} is down", doomed.id());
-    expect_messages(&shop, &["shop is crashing", &down]);
-    for command in ["flynn metrics", "flynn log --grep working"] {
-        assert_contains(&shop.run(command), &[&format!("did not answer: {}", doomed.id()), "worker"]);
+        shop.run("flynn scale --no-wait worker=1");
+        expect_messages(&shop, &["shop is crashing"]);
+        // A sender that dies between a message and its record may repeat the message.
+        shop.run("while flynn notification | grep never; do sleep 0.1; done");
+
+        doomed.kill().unwrap();
+        let down = format!("{} is down", doomed.id());
+        expect_messages(&shop, &["shop is crashing", &down]);
+        for command in ["flynn metrics", "flynn log --grep working"] {
+            assert_contains(&shop.run(command), &[&format!("did not answer: {}", doomed.id()), "worker"]);
+        }
+
+        shop.run("flynn env set LIFETIME=100000");
+        expect_messages(&shop, &["shop is crashing", &down, "-shop is crashing"]);
     }
 
-    shop.run("flynn env set LIFETIME=100000");
-    expect_messages(&shop, &["shop is crashing", &down, "-shop is crashing"]);
-}
+    #[test]
+    fn failed_deploys_and_schedules_and_a_database_that_is_down_are_reported() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        let shop = Repository::new(&platform, &user, "shop");
+        shop.commit("notes", "nothing to build");
+        let host = platform.cluster.host(0);
+        let _receivers = start_receivers(host, &shop, "deploy-failed,schedule-failed,no-backup,database-down");
+        let mut expected = Vec::new();
+        let mut causes = |command: &str, title: &'static str| {
+            shop.attempt(command);
+            expected.push(title);
+            expect_messages(&shop, &expected);
+        };
 
-#[test]
-fn failed_deploys_and_schedules_and_a_database_that_is_down_are_reported() {
-    let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let user = User::at(&platform).unwrap();
-    let shop = Repository::new(&platform, &user, "shop");
-    shop.commit("notes", "nothing to build");
-    let host = platform.cluster.host(0);
-    let _receivers = start_receivers(host, &shop, "deploy-failed,schedule-failed,no-backup,database-down");
-    let mut expected = Vec::new();
-    let mut causes = |command: &str, title: &'static str| {
-        shop.attempt(command);
-        expected.push(title);
-        expect_messages(&shop, &expected);
-    };
+        causes("flynn create shop", "There is no backup from the last 2 days");
+        causes("git push flynn main", "The last deploy of shop failed");
+        causes("flynn deploy example static", "-The last deploy of shop failed");
+        causes("flynn cron add @yearly false; flynn cron run 1", "The scheduled job 1 of shop failed");
+        causes("flynn cluster backup --file backup.tar", "-There is no backup from the last 2 days");
 
-    causes("flynn create shop", "There is no backup from the last 2 days");
-    causes("git push flynn main", "The last deploy of shop failed");
-    causes("flynn deploy example static", "-The last deploy of shop failed");
-    causes("flynn cron add @yearly false; flynn cron run 1", "The scheduled job 1 of shop failed");
-    causes("flynn cluster backup --file backup.tar", "-There is no backup from the last 2 days");
-
-    let job = platform.database().unwrap().primary.unwrap().meta["FLYNN_JOB_ID"].clone();
-    let init = flynn_scenarios::block_on(flynn_scenarios::Node::of(host).api().job(&job)).unwrap().pid.unwrap();
-    let processes = format!("$(pgrep --ns {init} --nslist pid)");
-    causes(&format!("kill -STOP {processes}"), "The database takes no writes");
-    causes(&format!("kill -CONT {processes}"), "-The database takes no writes");
+        let job = platform.database().unwrap().primary.unwrap().meta["FLYNN_JOB_ID"].clone();
+        let init = flynn_scenarios::block_on(flynn_scenarios::Node::of(host).api().job(&job)).unwrap().pid.unwrap();
+        let processes = format!("$(pgrep --ns {init} --nslist pid)");
+        causes(&format!("kill -STOP {processes}"), "The database takes no writes");
+        causes(&format!("kill -CONT {processes}"), "-The database takes no writes");
+    }
 }

@@ -42,32 +42,36 @@ fn wait_for_runs(shop: &Repository<'_>, count: usize) -> Vec<ScheduledRun> {
     ended.unwrap()
 }
 
-#[test]
-fn each_time_has_one_run_while_controllers_workers_and_a_host_die() {
-    let mut random = seeded_rng("schedules_fire_once");
-    let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    let user = User::at(&platform).unwrap();
-    let shop = Repository::new(&platform, &user, "shop");
-    shop.commit("index.html", "shop");
-    shop.run("flynn create shop; git push flynn main; flynn cron add --allow-overlap '* * * * *' echo tick");
+mod slow {
+    use super::*;
 
-    let mut runs = Vec::new();
-    for kinds in [&["web"][..], &["worker", "scheduler"]] {
+    #[test]
+    fn each_time_has_one_run_while_controllers_workers_and_a_host_die() {
+        let mut random = seeded_rng("schedules_fire_once");
+        let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+        let user = User::at(&platform).unwrap();
+        let shop = Repository::new(&platform, &user, "shop");
+        shop.commit("index.html", "shop");
+        shop.run("flynn create shop; git push flynn main; flynn cron add --allow-overlap '* * * * *' echo tick");
+
+        let mut runs = Vec::new();
+        for kinds in [&["web"][..], &["worker", "scheduler"]] {
+            sleep_until_firing_time(&mut random);
+            kinds.iter().for_each(|kind| kill_controller_jobs(&platform, kind));
+            runs = wait_for_runs(&shop, runs.len() + 1);
+        }
         sleep_until_firing_time(&mut random);
-        kinds.iter().for_each(|kind| kill_controller_jobs(&platform, kind));
-        runs = wait_for_runs(&shop, runs.len() + 1);
-    }
-    sleep_until_firing_time(&mut random);
-    let host = platform.cluster.host(random.random_range(1..3));
-    host.kill().unwrap();
-    host.start().unwrap();
-    runs = wait_for_runs(&shop, runs.len() + 2);
-    shop.run("flynn cron remove 1");
+        let host = platform.cluster.host(random.random_range(1..3));
+        host.kill().unwrap();
+        host.start().unwrap();
+        runs = wait_for_runs(&shop, runs.len() + 2);
+        shop.run("flynn cron remove 1");
 
-    let times: Vec<_> = runs.iter().map(|run| run.due_at.0.unwrap().timestamp()).collect();
-    assert!(times.windows(2).all(|pair| pair[0] - pair[1] == 60), "{runs:?}");
-    let jobs = platform.cluster.hosts().flat_map(|host| block_on(Node::of(host).api().jobs(false)).unwrap());
-    let ticks = jobs.filter(|(_, job)| job.job.config.args.iter().any(|word| word == "tick"));
-    let started: BTreeSet<_> = ticks.map(|(id, _)| id.to_string()).collect();
-    assert_eq!(started, runs.into_iter().map(|run| run.job_id).collect());
+        let times: Vec<_> = runs.iter().map(|run| run.due_at.0.unwrap().timestamp()).collect();
+        assert!(times.windows(2).all(|pair| pair[0] - pair[1] == 60), "{runs:?}");
+        let jobs = platform.cluster.hosts().flat_map(|host| block_on(Node::of(host).api().jobs(false)).unwrap());
+        let ticks = jobs.filter(|(_, job)| job.job.config.args.iter().any(|word| word == "tick"));
+        let started: BTreeSet<_> = ticks.map(|(id, _)| id.to_string()).collect();
+        assert_eq!(started, runs.into_iter().map(|run| run.job_id).collect());
+    }
 }

@@ -21,39 +21,6 @@ fn write_document(host: Host<'_>, service: &str, value: &Value) {
     block_on(Node::of(host).discoverd().document::<Value>(service).update(|_| Some(value.clone()))).unwrap();
 }
 
-#[test]
-fn secrets_change_while_an_app_keeps_answering_and_none_is_logged() {
-    let mut platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    platform.client_delay = Duration::from_millis(100);
-    let host = platform.cluster.host(0);
-    let user = User::at(&platform).unwrap();
-    let shop = Repository::new(&platform, &user, "shop");
-    shop.commit("index.html", "shop");
-    shop.run("flynn create shop; flynn resource add postgres; flynn env set SHOP_KEY=the-key-of-the-shop; git push flynn main");
-    shop.run("flynn scale web=3; flynn pg limit connections=77; flynn cluster backup --file ../before.tar");
-    Report::wait_until_replicated(host).unwrap();
-    let mut secrets = BTreeSet::from([secret_of(host)]);
-
-    let ((), load) = under_load(&platform, "shop", || {
-        the_database_gets_a_new_password(&shop, host);
-        no_rotation_begins_during_an_update(&shop, host);
-        hosts_follow_one_that_has_switched(&platform);
-        a_wide_network_is_locked_out(&shop, host);
-    });
-    assert!(load.failed.is_empty(), "{:?}", load.failed);
-    assert!(secrets.insert(secret_of(host)));
-
-    secrets.insert(a_host_misses_the_rotation(&platform, &shop));
-    shop.run("flynn pg limit connections=5; flynn env unset SHOP_KEY; flynn cluster restore -y --file ../before.tar");
-    assert_eq!(shop.run("flynn env get SHOP_KEY").trim(), "the-key-of-the-shop");
-    assert_contains(&shop.run("flynn pg info"), &["of 77"]);
-    shop.run("flynn cluster backup --file ../after.tar; flynn cluster restore -y --file ../after.tar");
-
-    secrets.insert(secret_of(host));
-    no_log_has_a_secret(&platform, secrets);
-    platform.cluster.down().unwrap();
-}
-
 /// Each deployment changes the upstream of standbys, as a drain does.
 fn the_database_gets_a_new_password(shop: &Repository<'_>, host: Host<'_>) {
     let old = shop.run("flynn -a postgres env get PGPASSWORD");
@@ -155,4 +122,43 @@ fn no_log_has_a_secret(platform: &Platform, mut secrets: BTreeSet<String>) {
     assert!(logs.contains("primary_conninfo"), "the logs of the database are among these files");
     let leaks: Vec<_> = logs.lines().filter(|line| secrets.iter().any(|secret| line.contains(secret))).collect();
     assert_eq!(leaks, [""; 0]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn secrets_change_while_an_app_keeps_answering_and_none_is_logged() {
+        let mut platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+        platform.client_delay = Duration::from_millis(100);
+        let host = platform.cluster.host(0);
+        let user = User::at(&platform).unwrap();
+        let shop = Repository::new(&platform, &user, "shop");
+        shop.commit("index.html", "shop");
+        shop.run("flynn create shop; flynn resource add postgres; flynn env set SHOP_KEY=the-key-of-the-shop; git push flynn main");
+        shop.run("flynn scale web=3; flynn pg limit connections=77; flynn cluster backup --file ../before.tar");
+        Report::wait_until_replicated(host).unwrap();
+        let mut secrets = BTreeSet::from([secret_of(host)]);
+
+        let ((), load) = under_load(&platform, "shop", || {
+            the_database_gets_a_new_password(&shop, host);
+            no_rotation_begins_during_an_update(&shop, host);
+            hosts_follow_one_that_has_switched(&platform);
+            a_wide_network_is_locked_out(&shop, host);
+        });
+        assert!(load.failed.is_empty(), "{:?}", load.failed);
+        assert!(secrets.insert(secret_of(host)));
+
+        secrets.insert(a_host_misses_the_rotation(&platform, &shop));
+        shop.run(
+            "flynn pg limit connections=5; flynn env unset SHOP_KEY; flynn cluster restore -y --file ../before.tar",
+        );
+        assert_eq!(shop.run("flynn env get SHOP_KEY").trim(), "the-key-of-the-shop");
+        assert_contains(&shop.run("flynn pg info"), &["of 77"]);
+        shop.run("flynn cluster backup --file ../after.tar; flynn cluster restore -y --file ../after.tar");
+
+        secrets.insert(secret_of(host));
+        no_log_has_a_secret(&platform, secrets);
+        platform.cluster.down().unwrap();
+    }
 }

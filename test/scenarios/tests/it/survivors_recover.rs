@@ -20,21 +20,6 @@ enum Role {
     Async,
 }
 
-#[test]
-fn the_host_of_the_primary_becomes_a_cluster_that_grows_again() {
-    lose_all_but(Role::Primary);
-}
-
-#[test]
-fn the_host_of_the_sync_becomes_a_cluster_that_grows_again() {
-    lose_all_but(Role::Sync);
-}
-
-#[test]
-fn the_host_of_the_async_becomes_a_cluster_that_grows_again() {
-    lose_all_but(Role::Async);
-}
-
 fn three_of_five_hosts() -> Platform {
     let args = vec!["--peer-ips".to_owned(), "10.99.0.11,10.99.0.12,10.99.0.13".to_owned()];
     let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
@@ -174,4 +159,23 @@ fn recover(shop: &Repository<'_>, survivor: Host<'_>, role: Role) {
     eprintln!("{output}");
     assert_contains(&output, &["is now a cluster of one host", "shop: its code", "diary: the volume"]);
     Report::wait_until_warning_is_gone(survivor, "no majority").unwrap();
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_host_of_the_primary_becomes_a_cluster_that_grows_again() {
+        lose_all_but(Role::Primary);
+    }
+
+    #[test]
+    fn the_host_of_the_sync_becomes_a_cluster_that_grows_again() {
+        lose_all_but(Role::Sync);
+    }
+
+    #[test]
+    fn the_host_of_the_async_becomes_a_cluster_that_grows_again() {
+        lose_all_but(Role::Async);
+    }
 }

@@ -1,8 +1,6 @@
 //! Runs peers with the real server, in a network of their own.
 
-mod failover;
-mod members;
-mod tenants;
+mod slow;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -16,55 +16,6 @@ fn wait_for_mail(shell: &Repository<'_>, text: &str) {
     wait_for_output(shell, &format!("sleep 1; grep -m 1 -o '{text}' mails"), text);
 }
 
-/// Without the engines' images, the app's database is in the platform's own server, as after an update.
-#[test]
-fn a_damaged_backup_is_never_good_and_raises_the_alarm() {
-    let platform = Platform::up(ClusterOptions { disk_bytes: Some(4 << 30), ..ClusterOptions::default() }).unwrap();
-    let (user, store) = (User::at(&platform).unwrap(), Store::start());
-    let shop = shop(&platform, &user);
-    let receivers = start_receivers(platform.cluster.host(0), &shop, "no-backup,disk-filling");
-
-    assert_contains(&shop.run("flynn-host status"), &["do not protect against losing the servers"]);
-    shop.run("flynn backup configure --schedule '* * * * *'");
-    wait_for_output(&shop, "sleep 1; flynn -a shop backup | grep -m 1 -o good", "good");
-    shop.run(&format!(
-        "flynn create -r '' thumbnails; {}flynn backup configure --schedule '0 0 29 2 *'",
-        manual("Choose the schedule")
-    ));
-    a_full_disk_skips_the_backup_and_purges(&platform, &shop);
-
-    shop.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
-    let last_good = shop.run("flynn backup | grep 'Last good'");
-    for change in ["truncate -s -1000 object", "printf altered | dd of=object bs=1 seek=20000 conv=notrunc"] {
-        let output = store.back_up_with(&shop, |url| {
-            let curl = format!("curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 -u id:secret {url}");
-            let line = format!("{curl} -o object; {change}; {curl} -T object");
-            assert!(Command::new("sh").args(["-ec", &line]).current_dir(shop.dir()).status().unwrap().success());
-        });
-        assert_contains(&output, &["is not good (unproven)", "cannot be read back"]);
-    }
-    psql(&shop, "shop", UNRESTORABLE);
-    assert_contains(&shop.refused("flynn backup run"), &["is not good (unproven)", "odd"]);
-
-    store.is_down.store(true, Ordering::Relaxed);
-    assert_contains(&shop.refused("flynn backup run"), &["is not good (failed)", "the destination failed"]);
-    assert_contains(&shop.run(&manual("See whether")), &[&last_good, "warning: the last backup is not good"]);
-    wait_for_output(&shop, "sleep 2; flynn-host status | grep -o 'is not being archived'", "is not being archived");
-    store.is_down.store(false, Ordering::Relaxed);
-
-    psql(&shop, "shop", "DROP TABLE odd");
-    write_numbers(&shop, 101, 110);
-    shop.run(&(manual("Save a backup") + &manual("All apps")));
-    assert_rows(&shop, "shop", 100);
-    assert_files(&platform, &shop, "shop", 100);
-    assert_contains(
-        &shop.run(&manual("What a backup holds")),
-        &["of shop at /data, as requested", "The backup is good"],
-    );
-    drop(receivers);
-    platform.cluster.down().unwrap();
-}
-
 fn a_full_disk_skips_the_backup_and_purges(platform: &Platform, shop: &Repository<'_>) {
     let state = platform.cluster.host(0).dir().join("state").display().to_string();
     shop.run(&format!("flynn create -r '' gone; flynn -a gone delete -y; cd {state}; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 300000000)) filler"));
@@ -74,4 +25,57 @@ fn a_full_disk_skips_the_backup_and_purges(platform: &Platform, shop: &Repositor
     wait_for_mail(shop, "The deleted app gone was purged early");
     assert_contains(&shop.refused("flynn undelete gone"), &["is not among"]);
     shop.run(&format!("rm {state}/filler; flynn backup download -q --file local.tar"));
+}
+
+mod slow {
+    use super::*;
+
+    /// Without the engines' images, the app's database is in the platform's own server, as after an update.
+    #[test]
+    fn a_damaged_backup_is_never_good_and_raises_the_alarm() {
+        let platform = Platform::up(ClusterOptions { disk_bytes: Some(4 << 30), ..ClusterOptions::default() }).unwrap();
+        let (user, store) = (User::at(&platform).unwrap(), Store::start());
+        let shop = shop(&platform, &user);
+        let receivers = start_receivers(platform.cluster.host(0), &shop, "no-backup,disk-filling");
+
+        assert_contains(&shop.run("flynn-host status"), &["do not protect against losing the servers"]);
+        shop.run("flynn backup configure --schedule '* * * * *'");
+        wait_for_output(&shop, "sleep 1; flynn -a shop backup | grep -m 1 -o good", "good");
+        shop.run(&format!(
+            "flynn create -r '' thumbnails; {}flynn backup configure --schedule '0 0 29 2 *'",
+            manual("Choose the schedule")
+        ));
+        a_full_disk_skips_the_backup_and_purges(&platform, &shop);
+
+        shop.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
+        let last_good = shop.run("flynn backup | grep 'Last good'");
+        for change in ["truncate -s -1000 object", "printf altered | dd of=object bs=1 seek=20000 conv=notrunc"] {
+            let output = store.back_up_with(&shop, |url| {
+                let curl = format!("curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 -u id:secret {url}");
+                let line = format!("{curl} -o object; {change}; {curl} -T object");
+                assert!(Command::new("sh").args(["-ec", &line]).current_dir(shop.dir()).status().unwrap().success());
+            });
+            assert_contains(&output, &["is not good (unproven)", "cannot be read back"]);
+        }
+        psql(&shop, "shop", UNRESTORABLE);
+        assert_contains(&shop.refused("flynn backup run"), &["is not good (unproven)", "odd"]);
+
+        store.is_down.store(true, Ordering::Relaxed);
+        assert_contains(&shop.refused("flynn backup run"), &["is not good (failed)", "the destination failed"]);
+        assert_contains(&shop.run(&manual("See whether")), &[&last_good, "warning: the last backup is not good"]);
+        wait_for_output(&shop, "sleep 2; flynn-host status | grep -o 'is not being archived'", "is not being archived");
+        store.is_down.store(false, Ordering::Relaxed);
+
+        psql(&shop, "shop", "DROP TABLE odd");
+        write_numbers(&shop, 101, 110);
+        shop.run(&(manual("Save a backup") + &manual("All apps")));
+        assert_rows(&shop, "shop", 100);
+        assert_files(&platform, &shop, "shop", 100);
+        assert_contains(
+            &shop.run(&manual("What a backup holds")),
+            &["of shop at /data, as requested", "The backup is good"],
+        );
+        drop(receivers);
+        platform.cluster.down().unwrap();
+    }
 }

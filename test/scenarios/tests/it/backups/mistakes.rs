@@ -116,33 +116,43 @@ fn a_new_app_keeps_the_name(platform: &Platform, shop: &Repository<'_>) {
     }
 }
 
-/// An update leaves the databases of apps there.
-#[test]
-fn an_admin_restores_a_database_in_the_platforms_server() {
-    let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
-    let (user, store) = (User::at(&platform).unwrap(), Store::start());
-    let shell = Repository::new(&platform, &user, "shell");
-    let older = platform.curl("POST", "/providers/postgres/resources", &serde_json::json!({})).unwrap()["id"].take();
-    shell
-        .run(&format!("flynn create shop; flynn resource attach {older}; flynn env get PGHOST | grep leader.postgres"));
-    psql(&shell, "shop", &format!("{SETTINGS} CREATE TABLE orders AS SELECT 1 AS n"));
+mod slow {
+    use super::*;
 
-    shell.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
-    wait_for_ranges(&shell, "postgres", 1);
-    psql(&shell, "shop", "INSERT INTO orders VALUES (2)");
-    let before = note_time(&shell);
-    psql(&shell, "shop", "DROP TABLE orders");
+    /// An update leaves the databases of apps there.
+    #[test]
+    fn an_admin_restores_a_database_in_the_platforms_server() {
+        let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
+        let (user, store) = (User::at(&platform).unwrap(), Store::start());
+        let shell = Repository::new(&platform, &user, "shell");
+        let older =
+            platform.curl("POST", "/providers/postgres/resources", &serde_json::json!({})).unwrap()["id"].take();
+        shell.run(&format!(
+            "flynn create shop; flynn resource attach {older}; flynn env get PGHOST | grep leader.postgres"
+        ));
+        psql(&shell, "shop", &format!("{SETTINGS} CREATE TABLE orders AS SELECT 1 AS n"));
 
-    let with_token =
-        |actions: &str| format!("export FLYNN_TOKEN=$(flynn token create --actions {actions} {} 2>&-);", actions.len());
-    assert_contains(&shell.refused(&(with_token("deploy,reveal,run") + "flynn resource restore")), &["\"manage\""]);
-    shell.run(&(with_token("deploy,reveal,run,manage") + "flynn resource restore --replace"));
-    assert_rows(&shell, "shop", 1);
+        shell.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
+        wait_for_ranges(&shell, "postgres", 1);
+        psql(&shell, "shop", "INSERT INTO orders VALUES (2)");
+        let before = note_time(&shell);
+        psql(&shell, "shop", "DROP TABLE orders");
 
-    shell.run(&format!("flynn resource restore {older} --at {before} --as LATER; flynn resource promote LATER"));
-    assert_rows(&shell, "shop", 2);
+        let with_token = |actions: &str| {
+            format!("export FLYNN_TOKEN=$(flynn token create --actions {actions} {} 2>&-);", actions.len())
+        };
+        assert_contains(&shell.refused(&(with_token("deploy,reveal,run") + "flynn resource restore")), &["\"manage\""]);
+        shell.run(&(with_token("deploy,reveal,run,manage") + "flynn resource restore --replace"));
+        assert_rows(&shell, "shop", 1);
 
-    psql(&shell, "shop", UNRESTORABLE);
-    assert_contains(&shell.refused("flynn backup run"), &["is not good (unproven)", "of shop does not restore", "odd"]);
-    platform.cluster.down().unwrap();
+        shell.run(&format!("flynn resource restore {older} --at {before} --as LATER; flynn resource promote LATER"));
+        assert_rows(&shell, "shop", 2);
+
+        psql(&shell, "shop", UNRESTORABLE);
+        assert_contains(
+            &shell.refused("flynn backup run"),
+            &["is not good (unproven)", "of shop does not restore", "odd"],
+        );
+        platform.cluster.down().unwrap();
+    }
 }

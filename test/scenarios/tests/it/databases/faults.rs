@@ -28,28 +28,32 @@ fn an_app_keeps_its_writes_when_the_primary_of_each_engine_loses_its_host() {
     platform.cluster.down().unwrap();
 }
 
-#[test]
-#[expect(clippy::print_stderr, reason = "the pauses are a result")]
-fn an_app_keeps_working_through_new_releases_drains_and_lost_hosts() {
-    let platform = cluster(
-        ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() },
-        &[IMAGES, &["mongodb"]].concat(),
-        None,
-    );
-    let user = User::at(&platform).unwrap();
-    let app = DatabaseApp::start(&platform, &user).unwrap();
+mod slow {
+    use super::*;
 
-    for name in app.instances.values() {
-        let pauses = app.check_writes_across(|| app.run(&format!("flynn -a {name} env set NOTE=new")).map(drop));
-        eprintln!("a new release of {name}: {:.1?}", pauses.unwrap());
-    }
+    #[test]
+    #[expect(clippy::print_stderr, reason = "the pauses are a result")]
+    fn an_app_keeps_working_through_new_releases_drains_and_lost_hosts() {
+        let platform = cluster(
+            ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() },
+            &[IMAGES, &["mongodb"]].concat(),
+            None,
+        );
+        let user = User::at(&platform).unwrap();
+        let app = DatabaseApp::start(&platform, &user).unwrap();
 
-    let providers: Vec<_> = app.instances.keys().collect();
-    for round in 0..repeats() {
-        let (fault, provider) =
-            (FAULTS[round % FAULTS.len()], providers[(round + round / FAULTS.len()) % providers.len()]);
-        eprintln!("{fault:?} at the primary of {provider}: {:.1?}", app.strike(fault, provider).unwrap());
+        for name in app.instances.values() {
+            let pauses = app.check_writes_across(|| app.run(&format!("flynn -a {name} env set NOTE=new")).map(drop));
+            eprintln!("a new release of {name}: {:.1?}", pauses.unwrap());
+        }
+
+        let providers: Vec<_> = app.instances.keys().collect();
+        for round in 0..repeats() {
+            let (fault, provider) =
+                (FAULTS[round % FAULTS.len()], providers[(round + round / FAULTS.len()) % providers.len()]);
+            eprintln!("{fault:?} at the primary of {provider}: {:.1?}", app.strike(fault, provider).unwrap());
+        }
+        app.wait_until_whole().unwrap();
+        platform.cluster.down().unwrap();
     }
-    app.wait_until_whole().unwrap();
-    platform.cluster.down().unwrap();
 }

@@ -25,64 +25,68 @@ fn check_indexes(shell: &Repository<'_>, server: &str) {
     shell.run(&format!("flynn -a {server} exec $(flynn -a {server} ps -q -t postgres) {CHECK_INDEXES}"));
 }
 
-#[test]
-fn released_databases_are_moved_and_upgraded_with_every_row() {
-    for release in ["c1e8124", "e66fa25"] {
-        let platform =
-            cluster(ClusterOptions::default(), IMAGES, Some(&samples_of(release).join("cluster-backup.tar")));
+mod slow {
+    use super::*;
+
+    #[test]
+    fn released_databases_are_moved_and_upgraded_with_every_row() {
+        for release in ["c1e8124", "e66fa25"] {
+            let platform =
+                cluster(ClusterOptions::default(), IMAGES, Some(&samples_of(release).join("cluster-backup.tar")));
+            let user = User::at(&platform).unwrap();
+            let shell = Repository::new(&platform, &user, "shell");
+            let rows = psql(&shell, "shop", DIGEST);
+            assert!(rows.starts_with("1000|") && version(&shell) == "15", "{rows}");
+
+            let moved = shell.run("flynn -a shop resource move postgres");
+            assert_eq!((version(&shell), psql(&shell, "shop", DIGEST)), ("17".to_owned(), rows.clone()));
+            check_indexes(&shell, "flynn-postgres-17");
+
+            let old = &moved[moved.find("OLD_").unwrap()..][..12];
+            shell.run(&format!("flynn -a shop resource promote {old}; flynn cluster upgrade-database --check"));
+            assert_eq!(version(&shell), "15");
+            assert_contains(
+                &shell.run("flynn cluster upgrade-database -y"),
+                &["will pause for about", "runs PostgreSQL 17"],
+            );
+            assert_eq!((version(&shell), psql(&shell, "shop", DIGEST)), ("17".to_owned(), rows));
+            check_indexes(&shell, "postgres");
+            platform.cluster.down().unwrap();
+        }
+    }
+
+    #[test]
+    fn three_hosts_are_upgraded_backed_up_and_go_back() {
+        let options = ClusterOptions { hosts: 3, ..ClusterOptions::default() };
+        let platform = cluster(options, IMAGES, Some(&samples_of("e66fa25").join("cluster-backup.tar")));
         let user = User::at(&platform).unwrap();
         let shell = Repository::new(&platform, &user, "shell");
-        let rows = psql(&shell, "shop", DIGEST);
-        assert!(rows.starts_with("1000|") && version(&shell) == "15", "{rows}");
+        psql(&shell, "shop", WARY_TABLE);
 
-        let moved = shell.run("flynn -a shop resource move postgres");
-        assert_eq!((version(&shell), psql(&shell, "shop", DIGEST)), ("17".to_owned(), rows.clone()));
-        check_indexes(&shell, "flynn-postgres-17");
-
-        let old = &moved[moved.find("OLD_").unwrap()..][..12];
-        shell.run(&format!("flynn -a shop resource promote {old}; flynn cluster upgrade-database --check"));
-        assert_eq!(version(&shell), "15");
-        assert_contains(
-            &shell.run("flynn cluster upgrade-database -y"),
-            &["will pause for about", "runs PostgreSQL 17"],
+        shell.run("flynn cluster upgrade-database -y");
+        psql(
+            &shell,
+            "shop",
+            "DROP FUNCTION is_humble CASCADE; INSERT INTO wary VALUES (2); CREATE VIEW recent AS SELECT any_value(n) FROM wary",
         );
-        assert_eq!((version(&shell), psql(&shell, "shop", DIGEST)), ("17".to_owned(), rows));
-        check_indexes(&shell, "postgres");
+        shell.run("flynn cluster backup -q --file cluster.tar");
+        assert_contains(
+            &shell.refused("flynn cluster upgrade-database -y --rollback"),
+            &["any_value", "nothing was changed"],
+        );
+
+        psql(&shell, "shop", "DROP VIEW recent");
+        shell.run("flynn cluster upgrade-database -y --rollback");
+        assert_eq!(version(&shell), "15");
+        assert_eq!(psql(&shell, "shop", "SELECT sum(n), length(lo_get(7)) FROM wary"), "3|5");
+        platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
+
+        let backup = tempfile::NamedTempFile::new().unwrap();
+        std::fs::copy(shell.dir().join("cluster.tar"), &backup).unwrap();
+        platform.cluster.down().unwrap();
+        let platform = cluster(ClusterOptions::default(), IMAGES, Some(backup.path()));
+        let user = User::at(&platform).unwrap();
+        assert_eq!(psql(&Repository::new(&platform, &user, "shell"), "shop", "SELECT count(*) FROM recent"), "1");
         platform.cluster.down().unwrap();
     }
-}
-
-#[test]
-fn three_hosts_are_upgraded_backed_up_and_go_back() {
-    let options = ClusterOptions { hosts: 3, ..ClusterOptions::default() };
-    let platform = cluster(options, IMAGES, Some(&samples_of("e66fa25").join("cluster-backup.tar")));
-    let user = User::at(&platform).unwrap();
-    let shell = Repository::new(&platform, &user, "shell");
-    psql(&shell, "shop", WARY_TABLE);
-
-    shell.run("flynn cluster upgrade-database -y");
-    psql(
-        &shell,
-        "shop",
-        "DROP FUNCTION is_humble CASCADE; INSERT INTO wary VALUES (2); CREATE VIEW recent AS SELECT any_value(n) FROM wary",
-    );
-    shell.run("flynn cluster backup -q --file cluster.tar");
-    assert_contains(
-        &shell.refused("flynn cluster upgrade-database -y --rollback"),
-        &["any_value", "nothing was changed"],
-    );
-
-    psql(&shell, "shop", "DROP VIEW recent");
-    shell.run("flynn cluster upgrade-database -y --rollback");
-    assert_eq!(version(&shell), "15");
-    assert_eq!(psql(&shell, "shop", "SELECT sum(n), length(lo_get(7)) FROM wary"), "3|5");
-    platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
-
-    let backup = tempfile::NamedTempFile::new().unwrap();
-    std::fs::copy(shell.dir().join("cluster.tar"), &backup).unwrap();
-    platform.cluster.down().unwrap();
-    let platform = cluster(ClusterOptions::default(), IMAGES, Some(backup.path()));
-    let user = User::at(&platform).unwrap();
-    assert_eq!(psql(&Repository::new(&platform, &user, "shell"), "shop", "SELECT count(*) FROM recent"), "1");
-    platform.cluster.down().unwrap();
 }
