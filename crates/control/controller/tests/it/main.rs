@@ -3,24 +3,18 @@
 #![forbid(unsafe_code)]
 
 mod acme;
-mod admission;
 mod apps;
 mod cluster;
 mod deployments;
-mod encryption;
 mod events;
-mod faults;
 mod formations;
 mod go_client;
 mod hosts;
-mod inputs;
 mod jobs;
-mod migrations;
 mod names;
 mod openapi;
 mod releases;
 mod resources;
 mod routes;
-mod rows_read;
 mod tasks;
 mod undelete;

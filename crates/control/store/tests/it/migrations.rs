@@ -5,7 +5,7 @@ use flynn_types::acme::{AcmeConfig, ManagedCertificate};
 use flynn_types::router::Route;
 use sqlx::{Executor as _, raw_sql};
 
-const BASELINE: &str = include_str!("../../../store/migrations/0049_baseline.sql");
+const BASELINE: &str = include_str!("../../migrations/0049_baseline.sql");
 
 async fn ids(database: &Database) -> Vec<i64> {
     let ids = sqlx::query_scalar("SELECT id FROM schema_migrations ORDER BY id");
@@ -86,7 +86,7 @@ async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     let database = restored(51).await;
     let mut sql = database.connect().await;
     // As that fork makes its tables.
-    raw_sql(include_str!("../../../store/migrations/1000_managed_certificates.sql")).execute(&mut sql).await.unwrap();
+    raw_sql(include_str!("../../migrations/1000_managed_certificates.sql")).execute(&mut sql).await.unwrap();
     let generated = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
     let cert = generated.cert.pem().trim().to_owned();
     let key = generated.signing_key.serialize_pem().trim().to_owned();
