@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::repository::{report, text, texts};
 
 /// The crates below `crates/control`, lowest layer first. A crate uses only those of lower layers.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 9] = [
     &["database"],
-    &["background", "store"],
+    &["background", "operations", "store"],
     &["core"],
     &["endpoints"],
     &["builds", "instances", "monitoring", "notifications", "people"],
     &["backups"],
+    &["moves"],
     &["controller"],
     &["scheduler", "worker"],
 ];
@@ -110,7 +111,8 @@ impl Crate {
                     // The name is imported, or re-exported from the module that really has it.
                     let import = imports(&self.0[&module]).0.into_iter().find(|import| import.name == *segment);
                     return match import {
-                        Some(import) if import.path.len() == 1 => None,
+                        // An outside crate, or its item of the same name, as in `use async_trait::async_trait`.
+                        Some(import) if import.path.len() == 1 || import.path[0] == import.name => None,
                         Some(import) => self.resolve(&module, &[&import.path[..], &path[position + 1..]].concat()),
                         None => (position > 0).then_some(module),
                     };

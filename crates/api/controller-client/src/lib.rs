@@ -26,6 +26,7 @@ mod last_output;
 mod manage;
 mod monitoring;
 mod network;
+mod operations;
 mod routes;
 mod running_jobs;
 mod schedules;

@@ -6,7 +6,7 @@
 //! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
 //! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to, [`access`] for people.
 //! [`overview`], [`metrics`], [`log_search`], [`report`] and [`notification`] show how apps and clusters are doing, and
-//! [`source`] has the builds that need no client.
+//! [`source`] has the builds that need no client, and [`operation`] the long operations that the cluster carries out.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -34,6 +34,7 @@ pub mod metrics;
 mod named;
 pub mod network;
 pub mod notification;
+pub mod operation;
 pub mod overview;
 pub mod report;
 pub mod resource;

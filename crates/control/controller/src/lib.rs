@@ -25,6 +25,7 @@
 mod api;
 mod cron;
 mod encryption;
+mod operations;
 mod purge;
 mod serve;
 mod service_meta;

@@ -20,6 +20,7 @@ use flynn_types::deleted::Undeleted;
 use sqlx::PgConnection;
 
 use crate::auth::Caller;
+use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::quota;
 use crate::state::ApiState;
@@ -35,6 +36,7 @@ pub enum Deletion {
 pub async fn delete_app(api: &ApiState, guard: PlatformGuard, app: &App, deletion: Deletion) -> Result<()> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &app.id).await?;
     guard.check_deletion(change.sql(), &app).await?;
 
     if deletion == Deletion::Purge && !app.is_system() {

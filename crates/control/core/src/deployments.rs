@@ -11,6 +11,7 @@ use flynn_types::error::ApiError;
 use crate::app_data::attachments;
 use crate::auth::Caller;
 use crate::history;
+use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::quota::{self, Demand};
 use crate::releases::{make_current, of_app};
@@ -29,6 +30,7 @@ pub async fn create(
 ) -> Result<Deployment> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, release_id).await?;
     guard.check_release(change.sql(), &app, &release).await?;
     attachments::settle(change.sql(), &app).await?;

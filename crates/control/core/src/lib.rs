@@ -70,6 +70,7 @@ pub mod jobs;
 pub mod managed_certificates;
 mod mode;
 pub mod network;
+pub mod operations;
 pub mod platform_guard;
 pub mod quota;
 pub mod releases;

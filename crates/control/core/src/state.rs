@@ -48,6 +48,8 @@ pub struct Wakeups {
     pub deletions: Wakeup,
     /// Publishing which apps use which database instances, and removing tenants.
     pub instances: Wakeup,
+    /// Claiming long operations.
+    pub operations: Wakeup,
 }
 
 impl std::ops::Deref for ApiState {

@@ -28,6 +28,7 @@ mod watched;
 
 pub use api::endpoints;
 pub use cluster::{LOCK_CLASS, is_bootstrapped, request_error};
+pub use order::Order;
 pub use provision::{add_providers, provision};
 pub use server::{primary, release_of};
 pub use upkeep::tasks;

@@ -14,7 +14,7 @@ use crate::server;
 use crate::tenant::{self, DumpSource};
 
 /// A checked request for a new tenant.
-pub(crate) struct Order {
+pub struct Order {
     engine: &'static Engine,
     options: ResourceOptions,
     original: Option<Resource>,
@@ -24,7 +24,7 @@ pub(crate) struct Order {
 
 impl Order {
     /// Returns `None` if the request is for a provider's own server.
-    pub(crate) async fn of(
+    pub async fn of(
         sql: &mut PgConnection,
         caller: &Caller,
         provider: &Provider,
@@ -66,15 +66,21 @@ impl Order {
     }
 
     /// Returns 0 for a tenant of a shared instance.
-    pub(crate) fn memory_bytes(&self) -> i64 {
+    pub fn memory_bytes(&self) -> i64 {
         let is_dedicated = self.options.dedicated || !self.engine.can_share;
         if is_dedicated { self.options.memory_bytes.unwrap_or(self.engine.default_memory) } else { 0 }
     }
 
-    pub(crate) async fn fulfil(&self, api: &ApiState, dump_of: DumpSource) -> Result<Resource> {
-        if let Some(bytes) = self.options.memory_bytes {
-            check_fits(api, bytes).await?;
+    /// Fails if no host has the memory that was asked for.
+    pub async fn check_fits(&self, api: &ApiState) -> Result<()> {
+        match self.options.memory_bytes {
+            Some(bytes) => check_fits(api, bytes).await,
+            None => Ok(()),
         }
+    }
+
+    pub(crate) async fn fulfil(&self, api: &ApiState, dump_of: DumpSource) -> Result<Resource> {
+        self.check_fits(api).await?;
         let dump = self.original.as_ref().map(|original| dump_of(api, original, &self.options));
         let mut resource = tenant::create(api, self.engine, &self.options, dump).await?;
         resource.env.retain(|name, _| !(self.is_url_taken && name == "DATABASE_URL"));

@@ -14,6 +14,7 @@ use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use sqlx::PgConnection;
 
 use crate::cluster::{random_name, request_error};
 use crate::server;
@@ -69,16 +70,32 @@ pub async fn create(
     options: &ResourceOptions,
     dump: Option<PendingDump<'_>>,
 ) -> Result<Resource> {
+    let id = unused_id(&mut *api.sql().await?, engine, options).await?;
+    // Boxed, because each caller up to the handler would hold copies of this large future on the stack.
+    Box::pin(create_as(api, id, options, dump)).await
+}
+
+/// Chooses the names of a new tenant, and of its server if that is a dedicated one.
+pub async fn unused_id(sql: &mut PgConnection, engine: &'static Engine, options: &ResourceOptions) -> Result<TenantId> {
     let instance = InstanceName { engine, dedicated: (options.dedicated || !engine.can_share).then(rand::random) };
-    if instance.dedicated.is_some() && server::exists(api, instance).await? {
+    if instance.dedicated.is_some() && store::app::is_name_taken(sql, &instance.to_string()).await? {
         return Err(invalid("", "the random name of the new server is taken: try again"));
     }
-    let id = TenantId { instance, user: random_name(), database: random_name() };
+    Ok(TenantId { instance, user: random_name(), database: random_name() })
+}
+
+/// Like [`create`], for a caller that has to know the id beforehand. Use each id only once.
+pub async fn create_as(
+    api: &ApiState,
+    id: TenantId,
+    options: &ResourceOptions,
+    dump: Option<PendingDump<'_>>,
+) -> Result<Resource> {
     let password = random_name();
     store::instance::remove_after(&mut *api.sql().await?, &id, LEASE_SECONDS).await?;
 
     let creating = async {
-        let tenant = server::ensure(api, instance, options, &password).await?.tenant(&id.user, &id.database);
+        let tenant = server::ensure(api, id.instance, options, &password).await?.tenant(&id.user, &id.database);
         tenant.ensure(&password).await.map_err(request_error)?;
         let Some(dump) = dump else { return Ok(()) };
 

@@ -14,6 +14,7 @@ mod history;
 mod job;
 mod managed_certificate;
 mod network;
+mod operation;
 mod overview;
 mod release;
 mod resource;
@@ -58,6 +59,8 @@ pub fn endpoints() -> Endpoints {
         .merge(schedule::endpoints())
         .merge(managed_certificate::endpoints())
         .merge(network::endpoints())
+        .merge(operation::endpoints())
+        .merge(flynn_moves::endpoints())
         .merge(release::endpoints())
         .merge(resource::endpoints())
         .merge(route::endpoints())

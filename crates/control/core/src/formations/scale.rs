@@ -163,13 +163,13 @@ pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Rele
     Ok(true)
 }
 
-/// Gives a release the jobs that it had before a deletion or a restore.
+/// Gives a release the jobs that it had before a deletion, a restore or a move. No rule is checked.
 pub async fn put_back(
     change: &mut Change,
     app: &App,
     release: &Release,
     processes: Processes,
     tags: Option<Tags>,
-) -> Result<()> {
-    apply(change, app, release, FormationUpdate { processes: Some(processes), tags }).await.map(drop)
+) -> Result<ScaleRequest> {
+    apply(change, app, release, FormationUpdate { processes: Some(processes), tags }).await
 }

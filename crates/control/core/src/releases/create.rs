@@ -1,12 +1,13 @@
 //! Creates releases.
 
 use flynn_store as store;
-use flynn_store::{AppUuid, ArtifactUuid, Error, NewEvent, ReleaseUuid, Result, invalid};
+use flynn_store::{AppUuid, ArtifactUuid, Change, Error, HasUuid as _, NewEvent, ReleaseUuid, Result, invalid};
 use flynn_types::access::Action;
-use flynn_types::controller::{EventType, Release};
+use flynn_types::controller::{App, EventType, Release};
 use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
+use super::current::make_current;
 use super::privileges::Granted;
 use super::{access, rules, services};
 use crate::app_data::AppData;
@@ -85,6 +86,25 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
     if !new_services.is_empty() {
         api.wakeups.services.wake();
     }
+    Ok(created)
+}
+
+/// Makes a copy of the current release current, so that the history shows a change of the app's resources. The caller holds the
+/// lock of the app, which has no jobs.
+pub async fn renew_stopped(change: &mut Change, app: &App, description: &str) -> Result<Release> {
+    let current = store::release::current_of(change.sql(), app).await?.unwrap_or_default();
+    // With its own copy of the variables, which a controller of an earlier version needs.
+    let release = AppData::of(change.sql(), app).await?.add_to(current);
+    let artifacts = release.artifact_ids.iter().map(|id| ArtifactUuid::parse(id)).collect::<Result<Vec<_>>>()?;
+
+    let id = ReleaseUuid(Uuid::new_v4());
+    store::release::insert(change.sql(), id, app.uuid()?, &release, &artifacts).await?;
+    history::catch_up(change.sql(), app).await?;
+    store::history::set_description(change.sql(), id, description).await?;
+
+    let created = store::release::get(change.sql(), id).await?;
+    change.emit(NewEvent::new(EventType::Release, id, &created).app(app.uuid()?));
+    make_current(change, app, &created).await?;
     Ok(created)
 }
 

@@ -7,6 +7,7 @@ use flynn_types::error::ApiError;
 
 use crate::app_data::attachments;
 use crate::history;
+use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
 
@@ -20,6 +21,7 @@ pub async fn set_current(
 ) -> Result<Release> {
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, release_id).await?;
     guard.check_release(change.sql(), &app, &release).await?;
     if let Some(deployment) = deployment.filter(|id| !id.is_empty()) {

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::providers::{self, delete_at_provider, provider_error};
 use super::records::emit;
+use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
 
@@ -38,6 +39,7 @@ pub async fn deprovision(api: &ApiState, guard: PlatformGuard, provider: &str, i
     let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, provider).await?;
     let resource = store::resource::get(&mut sql, store::parse_uuid(id)?).await?;
+    operations::check_not_held(&mut sql, &resource.id).await?;
     for app in &resource.apps {
         match store::app::get(&mut sql, app).await {
             Err(Error::NotFound) => {}

@@ -15,6 +15,7 @@ use super::providers::{self, delete_at_provider, provider_error};
 use super::records::{self, lock_apps, save};
 use crate::app_data::attachments;
 use crate::auth::Caller;
+use crate::operations;
 use crate::quota::{self, Demand};
 use crate::state::ApiState;
 
@@ -39,6 +40,7 @@ pub async fn check_owners(change: &mut Change, caller: &Caller, apps: &[String],
     let mut owners = Vec::new();
     for app in lock_apps(change, apps).await? {
         owners.push(caller.require(change.sql(), Action::Deploy, &app.id).await?);
+        operations::check_not_held(change.sql(), &app.id).await?;
         if !name.is_empty() {
             attachments::check_name(name, &attachments::settle(change.sql(), &app).await?)?;
         }

@@ -4,14 +4,17 @@ use flynn_store as store;
 use flynn_store::access::OwnedApp;
 use flynn_store::{Change, Error, HasUuid as _, NewEvent, Result, forbidden, invalid};
 use flynn_types::access::Action;
-use flynn_types::controller::{App, EventType, Provider, Resource};
+use flynn_types::controller::{App, EventType, Provider, Resource, ResourceAttachment};
 use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
 use crate::app_data::attachments;
 use crate::auth::Caller;
+use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
+
+const DATABASE_URL: &str = "DATABASE_URL";
 
 /// Finds and locks apps by their names or ids.
 pub(super) async fn lock_apps(change: &mut Change, references: &[String]) -> Result<Vec<App>> {
@@ -89,6 +92,41 @@ pub async fn record(api: &ApiState, provider: &str, id: &str, input: Resource) -
     Ok(stored)
 }
 
+/// Records a copy of a resource, and gives it the name and the role of the original. The caller holds the app's lock.
+///
+/// Returns the copy, and the name under which the original stays attached.
+pub async fn replace(
+    change: &mut Change,
+    app: &App,
+    old: &ResourceAttachment,
+    mut copy: Resource,
+) -> Result<(Resource, String)> {
+    // Several engines offer `DATABASE_URL`, and the newest attachment has it. The copy must not take it from another engine.
+    let attached = attachments::settle(change.sql(), app).await?;
+    let offering = attached.iter().rev().find(|it| it.is_main && it.resource.env.contains_key(DATABASE_URL));
+    let has_it_with_prefix = !old.is_main && old.resource.env.contains_key(DATABASE_URL);
+    if offering.is_some_and(|it| it.provider_name != old.provider_name) && !has_it_with_prefix {
+        copy.env.remove(DATABASE_URL);
+    }
+
+    let id = Uuid::new_v4();
+    let provider = store::resource::get_provider(change.sql(), &old.resource.provider_id).await?;
+    save(change, id, &provider, &copy, &[], "").await?;
+
+    // The original of an earlier move has this name already.
+    let former_name = format!("OLD_{:.8}", old.resource.id.to_uppercase());
+    let name = if old.name == former_name { "" } else { &old.name };
+    let old_id = store::parse_uuid(&old.resource.id)?;
+    attachments::attach(change.sql(), app, old_id, &former_name, false).await?;
+    attachments::attach(change.sql(), app, id, name, old.is_main).await?;
+
+    let stored = store::resource::get(change.sql(), id).await?;
+    for resource in [&old.resource, &stored] {
+        emit(change, EventType::Resource, resource, std::slice::from_ref(&app.id));
+    }
+    Ok((stored, former_name))
+}
+
 /// Attaches a resource to an app, or changes its attachment. Without a name, the first resource of a provider becomes the main one.
 pub async fn attach(
     api: &ApiState,
@@ -108,6 +146,8 @@ pub async fn attach(
         check_one_team(caller, &owners)?;
     }
     let app = store::app::lock(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &id.to_string()).await?;
     attachments::attach(change.sql(), &app, id, name, is_main).await?;
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::Resource, &stored, &[app.id]);
@@ -122,6 +162,8 @@ pub async fn detach(api: &ApiState, guard: PlatformGuard, app: &App, provider: &
     store::resource::get_provider(change.sql(), provider).await?;
     let id = store::parse_uuid(id)?;
     let resource = store::resource::get(change.sql(), id).await?;
+    let app = &store::app::lock(change.sql(), &app.id).await?;
+    operations::check_not_held(change.sql(), &app.id).await?;
     guard.check_resource_removal(change.sql(), app, &resource).await?;
     if !store::resource::detach(change.sql(), id, Some(app.uuid()?)).await? {
         return Err(Error::NotFound);

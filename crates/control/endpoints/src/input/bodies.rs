@@ -12,6 +12,7 @@ use flynn_types::controller::{
 use flynn_types::database::DatabaseLimits;
 use flynn_types::image::Artifact;
 use flynn_types::notification::{NewChannel, NotificationSettings};
+use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
 use flynn_types::router::{Route, RoutePolicy};
 use flynn_types::source::{BuildProgress, RepositorySettings, Source};
@@ -258,6 +259,7 @@ bodies! {
         ("release", SHORT), ("error", LONG),
     ];
     RepositorySettings: [], [("url", URL), ("branch", SHORT), ("known_hosts", Kind::Text(8 << 10))];
+    MoveTarget: [], [("dedicated", BOOL), ("memory_bytes", COUNT)];
     EnvFile: [], [("text", Kind::Text(1 << 20))];
     NewChannel: [], [("kind", SHORT), ("target", URL), ("team", SHORT), ("topics", NAMES)];
     NotificationSettings: [], [

@@ -36,6 +36,14 @@ DELETE FROM deleted_objects USING resources WHERE id = resource_id AND external_
 UPDATE deleted_objects SET purge_at = now();
 \endif
 
+-- The data that an operation was copying is from another moment than its row, so the operation is undone unless it has switched.
+SELECT to_regclass('operations') IS NOT NULL AS has_operations \gset
+\if :has_operations
+UPDATE operations SET state = 'undoing', error = 'the cluster was restored from a backup'
+  WHERE state = 'running' AND NOT is_irreversible;
+UPDATE operations SET leased_until = now() WHERE ended_at IS NULL;
+\endif
+
 DROP TABLE components;
 
 -- Move pushed apps to the new cluster's build and run images.

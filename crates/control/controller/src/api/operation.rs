@@ -1,0 +1,61 @@
+//! Lists, shows and cancels long operations. Each kind has its own endpoint that starts one.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use flynn_core::auth::{Authorized, Caller, Permission};
+use flynn_core::operations::request_error;
+use flynn_core::{ApiState, audit};
+use flynn_endpoints::Endpoints;
+use flynn_operations::RequestError;
+use flynn_store::{HasUuid as _, Result};
+use flynn_types::access::Action;
+use flynn_types::operation::Operation;
+use uuid::Uuid;
+
+type Reference = Path<(String, String)>;
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .get("/apps/{app}/operations", Permission::App(Action::Read), "Long operations of an app, newest first", list)
+        .get("/apps/{app}/operations/{id}", Permission::App(Action::Read), "An operation with its progress", read)
+        .delete(
+            "/apps/{app}/operations/{id}",
+            Permission::App(Action::Deploy),
+            "Cancel an operation and undo it",
+            cancel,
+        )
+}
+
+async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<Operation>>> {
+    let mut sql = api.sql().await?;
+    Ok(Json(flynn_operations::of_app(&mut sql, app.uuid()?.0).await?))
+}
+
+async fn read(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Reference,
+) -> Result<Json<Operation>> {
+    let mut sql = api.sql().await?;
+    let found = flynn_operations::find(&mut sql, app.uuid()?.0, parse_id(&id)?).await;
+    found.map(Json).map_err(request_error)
+}
+
+async fn cancel(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Authorized(app): Authorized,
+    Path((_, id)): Reference,
+) -> Result<Json<Operation>> {
+    let mut change = api.change().await?;
+    let cancelled = flynn_operations::cancel(change.sql(), app.uuid()?.0, parse_id(&id)?, &caller.name).await;
+    let operation = cancelled.map_err(request_error)?;
+
+    audit::describe(format!("Cancel the operation {} ({})", operation.id, operation.description));
+    change.commit().await?;
+    Ok(Json(operation))
+}
+
+fn parse_id(text: &str) -> Result<Uuid> {
+    text.parse().map_err(|_| request_error(RequestError::NotFound))
+}

@@ -1,0 +1,175 @@
+//! Moves in a controller without hosts, up to their copy. The tests play the scheduler. The scenario `databases::everyday` has
+//! the copy and the switch.
+
+use std::time::Duration;
+
+use flynn_test_controller::{Company, RESOURCE, Response, id_of};
+use flynn_types::controller::{ExpandedFormation, Formation};
+use flynn_types::operation::{Operation, OperationState};
+use serde_json::{Value, json};
+
+const DATABASE: &str = "33333333-3333-3333-3333-333333333333";
+const MOVE: &str = "/apps/shop/resources/33333333-3333-3333-3333-333333333333/move";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The app `shop` runs two jobs on tagged hosts, and has a database in an instance.
+async fn company() -> Company {
+    let company = Company::new().await;
+    let controller = &company.controller;
+
+    let images = json!({ "name": "flynn-databases", "meta": { "flynn-system-app": "true" } });
+    let images = id_of(&controller.post("/apps", &images).await);
+    let release = json!({ "app_id": images, "env": { "POSTGRES_17_IMAGE_ID": company.release.artifact_id } });
+    let release = id_of(&controller.post("/releases", &release).await);
+    controller.post("/apps/flynn-databases/deploy", &json!({ "id": release })).await.json::<Value>();
+
+    let database = json!({ "external_id": "/instances/flynn-postgres-17/a:b", "apps": ["shop"] });
+    controller.get("/providers/postgres").await.json::<Value>();
+    controller.put(&format!("/providers/postgres/resources/{DATABASE}"), &database).await.json::<Value>();
+    let formation = json!({ "processes": { "web": 2 }, "tags": { "web": { "disk": "ssd" } } });
+    controller.put(&formation_path(&company), &formation).await.json::<Value>();
+    company
+}
+
+fn formation_path(company: &Company) -> String {
+    format!("/apps/shop/formations/{}", company.release.id)
+}
+
+async fn formation(company: &Company) -> Formation {
+    company.controller.get(&formation_path(company)).await.json()
+}
+
+async fn wait_until(condition: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !condition().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(flynn_test_support::timeout::seconds(30), waiting).await.expect("it happens in time");
+}
+
+/// Returns a move that waits for the scheduler to stop the app.
+async fn stopping(company: &Company, started: Response) -> Operation {
+    let operation = started.json();
+    wait_until(async || formation(company).await.processes["web"] == 0).await;
+    operation
+}
+
+/// Completes each scale request until the operation has ended.
+async fn schedule_until_ended(company: &Company, operation: &Operation) -> Operation {
+    let controller = &company.controller;
+    let path = format!("/apps/shop/operations/{}", operation.id);
+    wait_until(async || {
+        let formation: ExpandedFormation =
+            controller.get(&format!("{}?expand=true", formation_path(company))).await.json();
+        if let Some(request) = formation.pending_scale_request {
+            let complete = json!({ "id": request.id, "state": "complete" });
+            controller.put(&format!("/apps/shop/scale/{}", company.release.id), &complete).await.json::<Value>();
+        }
+        controller.get(&path).await.json::<Operation>().state.has_ended()
+    })
+    .await;
+    controller.get(&path).await.json()
+}
+
+#[tokio::test]
+async fn a_move_holds_its_app_until_a_cancellation_has_started_it_again() {
+    let company = company().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let before = formation(&company).await;
+    let operation = stopping(&company, developer.post(MOVE, json!({})).await).await;
+
+    let (controller, release) = (&company.controller, json!({ "id": company.release.id }));
+    let scale = json!({ "state": "pending", "new_processes": { "web": 1 } });
+    let database = format!("/providers/postgres/resources/{DATABASE}");
+    for refusal in [
+        controller.post(MOVE, &json!({})).await,
+        controller.post("/apps/shop/deploy", &release).await,
+        controller.put("/apps/shop/release", &release).await,
+        controller.put(&formation_path(&company), &json!({ "processes": { "web": 1 } })).await,
+        controller.put(&format!("/apps/shop/scale/{}", company.release.id), &scale).await,
+        controller.delete(&formation_path(&company)).await,
+        controller.delete("/apps/shop").await,
+        controller.delete(&database).await,
+        controller.delete(&format!("{database}/apps/shop")).await,
+        controller.put(&format!("{database}/apps/other"), &Value::Null).await,
+        controller.put(&format!("/providers/db/resources/{RESOURCE}/apps/shop?as=DB"), &Value::Null).await,
+        controller.post("/providers/db/resources", &json!({ "apps": ["shop"] })).await,
+    ] {
+        refusal.says(409, &format!("the operation {} (Move postgres) is running", operation.id));
+    }
+
+    developer.delete(&format!("/apps/shop/operations/{}", operation.id)).await.json::<Operation>();
+
+    let ended = schedule_until_ended(&company, &operation).await;
+    assert_eq!((ended.state, &*ended.error), (OperationState::Cancelled, "cancelled by developer@example.com"));
+    let after = formation(&company).await;
+    assert_eq!((after.processes, after.tags), (before.processes, before.tags));
+
+    let entries = company.audit("kind=change&count=100").await;
+    for verb in ["Start", "Cancel"] {
+        let description = format!("{verb} the operation {} (Move postgres)", operation.id);
+        let entry = entries.iter().find(|entry| entry.description == description).expect(verb);
+        assert_eq!((&*entry.actor, &*entry.app), ("developer@example.com", "shop"));
+    }
+    controller.delete("/apps/shop").await.empty();
+}
+
+#[tokio::test]
+async fn a_move_is_undone_if_a_controller_of_an_earlier_version_has_scaled_the_app() {
+    let company = company().await;
+    let operation = stopping(&company, company.controller.post(MOVE, &json!({})).await).await;
+
+    let scale = r#"UPDATE formations SET processes = '{"web": 5}', updated_at = now()"#;
+    sqlx::raw_sql(scale).execute(&mut company.controller.database.connect().await).await.unwrap();
+
+    let ended = schedule_until_ended(&company, &operation).await;
+    assert_eq!((ended.state, &*ended.error), (OperationState::Failed, "shop was scaled during the move"));
+    assert_eq!(formation(&company).await.processes["web"], 5);
+}
+
+#[tokio::test]
+async fn only_those_who_may_copy_the_data_start_a_move_and_another_team_sees_none() {
+    let company = company().await;
+    let viewer = company.member("viewer", "web", "viewer").await;
+    let stranger = company.member("stranger", "rival", "admin").await;
+    let admin = company.member("admin", "web", "admin").await;
+    let (deploy_token, _) = company.deploy_token(&admin).await;
+
+    assert_eq!(viewer.post(MOVE, json!({})).await.status, 403);
+    assert_eq!(deploy_token.post(MOVE, json!({})).await.status, 403);
+    stranger.post(&MOVE.replace("shop", "other"), json!({})).await.says(404, "other has no resource");
+    let operation: Operation = admin.post(MOVE, json!({})).await.json();
+
+    let path = format!("/apps/shop/operations/{}", operation.id);
+    assert_eq!(viewer.get(&path).await.json::<Operation>().author, "admin@example.com");
+    assert_eq!(viewer.delete(&path).await.status, 403);
+    stranger.get(&path).await.not_found();
+    stranger.get(&path.replace("shop", "other")).await.says(404, "no such operation");
+    stranger.delete(&path.replace("shop", "other")).await.says(404, "no such operation");
+    assert_eq!(stranger.get("/apps/other/operations").await.json::<Value>(), json!([]));
+}
+
+#[tokio::test]
+async fn a_move_that_cannot_work_is_refused_before_the_app_stops() {
+    let company = company().await;
+    let controller = &company.controller;
+    let developer = company.member("developer", "web", "developer").await;
+
+    controller.post(MOVE, &json!({ "memory_bytes": 1 << 30 })).await.says(400, "only a dedicated database");
+    controller.post(&MOVE.replace(DATABASE, RESOURCE), &json!({})).await.says(400, "not in a server of this cluster");
+    controller.post(&MOVE.replace("shop", "postgres"), &json!({})).await.says(400, "part of the cluster");
+
+    assert_eq!(controller.put("/teams/web/quota", &json!({ "databases": 2 })).await.status, 200);
+    developer.post(MOVE, json!({})).await.says(403, "quota of databases");
+
+    let other_link = format!("/providers/postgres/resources/{DATABASE}/apps/other");
+    controller.put(&other_link, &Value::Null).await.json::<Value>();
+    controller.post(MOVE, &json!({})).await.says(400, "other apps use this resource");
+    controller.delete(&other_link).await.json::<Value>();
+
+    controller.post("/apps/shop/deploy", &json!({ "id": company.release.id })).await.json::<Value>();
+    controller.post(MOVE, &json!({})).await.says(409, "shop is being deployed");
+
+    assert_eq!(controller.get("/apps/shop/operations").await.json::<Value>(), json!([]));
+}
