@@ -31,6 +31,7 @@ mod meta;
 mod metrics;
 mod notification;
 mod open;
+mod operation;
 mod people;
 mod port_forward;
 mod provider;
@@ -125,6 +126,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("redis", databases::REDIS, databases::redis, Order::Anywhere, true),
     command!("provider", provider),
     command!("resource", resource),
+    command!("operation", operation),
     command!("docker", docker),
     command!("remote", remote),
     command!("deploy", deploy),

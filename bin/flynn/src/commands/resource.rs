@@ -1,6 +1,7 @@
 //! `flynn resource`
 
 mod copy;
+mod relocate;
 pub(super) mod usage;
 
 use std::io::IsTerminal as _;
@@ -40,6 +41,7 @@ after seven days, in which `flynn undelete` brings the resource back.
 
 `clone` gives this app a copy of such a resource. `move` stops the app, copies its resource to a
 server of the newest version, and starts the app there. The old copy stays until you remove it.
+The cluster finishes a move if you leave; `flynn operation` follows and cancels it.
 
 `restore` makes a copy beside the resource, from the last good backup or as it was at a time.
 
@@ -66,7 +68,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     match arguments.command()[..] {
         ["add"] => add(&controller, app, provider, name, &options(arguments)?).await,
         ["clone"] => copy::clone(&controller, app, reference.unwrap_or_default(), name, options(arguments)?).await,
-        ["move"] => copy::relocate(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
+        ["move"] => relocate::run(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
         ["restore"] => copy::restore(&controller, app, arguments).await,
         ["info"] => usage::show(context, reference, arguments.has("--json")).await,
         ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
@@ -211,7 +213,7 @@ async fn add(
     let resource = provision(controller, app, provider, name, options).await?;
     let release = deploy_attachment(controller, app, &resource).await?;
     output::message(&format!("Created resource {} and release {release}.", resource.id));
-    explain(controller, app, &resource).await
+    explain(controller, app, &resource.id).await
 }
 
 /// Finds a resource by its id, as `APP/NAME`, or as the only main resource of an app.
@@ -236,7 +238,7 @@ async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> 
     controller.attach_resource(app, &resource, name, false).await?;
     let release = deploy_attachment(controller, app, &resource).await?;
     output::message(&format!("Attached resource {}, created release {release}.", resource.id));
-    explain(controller, app, &resource).await
+    explain(controller, app, &resource.id).await
 }
 
 /// The release gets its own copy of the variables, which an older controller needs.
@@ -251,9 +253,9 @@ async fn deploy_attachment(controller: &Client, app: &str, resource: &Resource) 
 }
 
 /// Says so if the app does not get the resource under the usual variables.
-pub(super) async fn explain(controller: &Client, app: &str, resource: &Resource) -> Result<(), Failure> {
+pub(super) async fn explain(controller: &Client, app: &str, resource_id: &str) -> Result<(), Failure> {
     let attachments = controller.attachments(app).await?.unwrap_or_default();
-    let Some(attachment) = attachments.iter().find(|it| it.resource.id == resource.id) else { return Ok(()) };
+    let Some(attachment) = attachments.iter().find(|it| it.resource.id == resource_id) else { return Ok(()) };
     if !attachment.is_main {
         let name = &attachment.name;
         output::message(&format!(
@@ -287,7 +289,7 @@ async fn promote(controller: &Client, app: &str, reference: &str) -> Result<(), 
         }
     }
     output::message(&format!("Promoted {}, created release {}.", label(&new), deployed?));
-    explain(controller, app, &new.resource).await
+    explain(controller, app, &new.resource.id).await
 }
 
 /// Deploys a release without the resource. If that release does not start, the resource stays attached.

@@ -117,7 +117,65 @@ pub(super) async fn scale_and_wait(controller: &Client, request: &ScaleRequest, 
     print_changes(&created)?;
     let query = format!("app_id={}&object_types=job,scale_request", created.app_id);
     wait_until_complete(controller, controller.events(&query, Some(newest)), &created, limit).await?;
-    output::print(&format!("\nscale completed in {}\n", go_duration(start.elapsed())))
+    print_completion(start.elapsed())
+}
+
+fn print_completion(duration: Duration) -> Result<(), Failure> {
+    output::print(&format!("\nscale completed in {}\n", go_duration(duration)))
+}
+
+/// Prints the scale requests that the cluster makes for an app, in the words of [`scale_and_wait`].
+pub(super) struct ScaleReporter {
+    query: String,
+    newest_event: i64,
+    pending: Vec<ScaleRequest>,
+}
+
+impl ScaleReporter {
+    /// Reports the events after `newest_event`.
+    pub(super) fn new(app_id: &str, newest_event: i64) -> Self {
+        Self { query: format!("app_id={app_id}&object_types=job,scale_request"), newest_event, pending: Vec::new() }
+    }
+
+    pub(super) async fn print_new_events(&mut self, controller: &Client) -> Result<(), Failure> {
+        // If the controller is restarting, the next call gets these events.
+        for event in controller.events_since(&self.query, self.newest_event).await.unwrap_or_default() {
+            self.newest_event = event.id;
+            if event.object_type == Some(EventType::Job) {
+                let Some(job) = deploy::data::<Job>(&event) else { continue };
+                if self.pending.iter().any(|request| request.release_id == job.release_id) {
+                    output::print_line(&line(&job))?;
+                }
+            } else if let Some(reported) = deploy::data::<ScaleRequestEvent>(&event) {
+                self.print_request(reported.request)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn print_request(&mut self, request: ScaleRequest) -> Result<(), Failure> {
+        let position = self.pending.iter().position(|pending| pending.id == request.id);
+        match (position, request.state) {
+            (None, ScaleRequestState::Pending) if changes_counts(&request) => {
+                print_changes(&request)?;
+                self.pending.push(request);
+            }
+            (Some(position), ScaleRequestState::Complete) => {
+                self.pending.remove(position);
+                let [start, end] = [request.created_at, request.updated_at].map(|time| time.and_then(|time| time.0));
+                let duration = end.unwrap_or_default() - start.unwrap_or_default();
+                print_completion(duration.to_std().unwrap_or_default())?;
+            }
+            (Some(position), ScaleRequestState::Cancelled) => drop(self.pending.remove(position)),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn changes_counts(request: &ScaleRequest) -> bool {
+    let mut new = request.new_processes.iter().flatten();
+    new.any(|(kind, count)| request.old_processes.get(kind).copied().unwrap_or_default() != *count)
 }
 
 /// Returns how many seconds to wait without progress. If the cluster finds a cause, it reports it before then.

@@ -55,7 +55,7 @@ async fn undelete(controller: &Client, object: &DeletedObject, name: &str) -> Re
     }
     let release = deploy::redeploy(controller, app, &format!("Undelete {kind}")).await?;
     output::message(&format!("The {kind} resource of {app} is back, created release {release}."));
-    super::resource::explain(controller, app, &super::resource::find(controller, app, &object.id).await?.resource).await
+    super::resource::explain(controller, app, &object.id).await
 }
 
 fn list(objects: Vec<DeletedObject>) -> Result<(), Failure> {

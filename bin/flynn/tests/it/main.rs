@@ -9,6 +9,7 @@ mod configuration;
 mod invocation;
 mod jobs;
 mod login;
+mod operations;
 mod registries;
 mod releases;
 mod requests;

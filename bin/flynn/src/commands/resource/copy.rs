@@ -1,17 +1,14 @@
-//! `flynn resource clone`, `move` and `restore`
+//! `flynn resource clone` and `restore`
 
 use flynn_controller_client::Client;
 use flynn_types::backup::LATEST;
-use flynn_types::controller::{Processes, ResourceAttachment, Tags};
+use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::{ResourceOptions, TenantId};
 
 use super::{add, explain, find, find_anywhere, label, provision};
-use crate::commands::scale;
 use crate::failure::Failure;
 use crate::usage::Arguments;
 use crate::{deploy, output, times};
-
-const SCALE_TIMEOUT_SECS: u64 = 300;
 
 pub(super) async fn clone(
     controller: &Client,
@@ -22,31 +19,6 @@ pub(super) async fn clone(
 ) -> Result<(), Failure> {
     let original = find_anywhere(controller, reference).await?;
     add(controller, app, &original.provider_id, name, &ResourceOptions { copy_of: Some(original.id), ..options }).await
-}
-
-/// Stops the app's jobs first, because the copy would lack what they write meanwhile.
-pub(super) async fn relocate(
-    controller: &Client,
-    app: &str,
-    reference: &str,
-    options: ResourceOptions,
-) -> Result<(), Failure> {
-    let old = find(controller, app, reference).await?;
-    refuse_shared(&old)?;
-
-    let release = controller.current_release(app).await?;
-    let mut counts = controller.counts(app, &release.id).await?.unwrap_or_default().processes;
-    counts.retain(|_, count| *count > 0);
-    if !counts.is_empty() {
-        let words: String = counts.iter().map(|(kind, count)| format!(" {kind}={count}")).collect();
-        output::message(&format!(
-            "Stopping {app}. If this command is interrupted, start it again with `flynn scale` and these counts:{words}"
-        ));
-    }
-
-    scale_to(controller, app, counts.keys().map(|kind| (kind.clone(), 0)).collect()).await?;
-    let switched = copy_and_switch(controller, app, &old, options, "Move").await;
-    switched.and(scale_to(controller, app, counts).await)
 }
 
 pub(super) async fn restore(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
@@ -91,7 +63,7 @@ async fn only_database(controller: &Client, app: &str) -> Result<ResourceAttachm
         .ok_or_else(|| Failure::new("name the resource to restore, such as postgres"))
 }
 
-fn refuse_shared(old: &ResourceAttachment) -> Result<(), Failure> {
+pub(super) fn refuse_shared(old: &ResourceAttachment) -> Result<(), Failure> {
     if old.resource.apps.len() > 1 {
         return Err(
             Failure::new("other apps use this resource too").hint("detach it there, and attach the new one afterwards")
@@ -100,7 +72,7 @@ fn refuse_shared(old: &ResourceAttachment) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn copy_and_switch(
+pub(super) async fn copy_and_switch(
     controller: &Client,
     app: &str,
     old: &ResourceAttachment,
@@ -119,13 +91,5 @@ async fn copy_and_switch(
         "The old copy stays attached. `flynn resource remove {} {former}` deletes it.",
         old.provider_name
     ));
-    explain(controller, app, &new).await
-}
-
-async fn scale_to(controller: &Client, app: &str, counts: Processes) -> Result<(), Failure> {
-    if counts.is_empty() {
-        return Ok(());
-    }
-    let release = controller.current_release(app).await?;
-    scale::scale_and_wait(controller, &scale::request(app, release.id, counts, Tags::new()), SCALE_TIMEOUT_SECS).await
+    explain(controller, app, &new.id).await
 }

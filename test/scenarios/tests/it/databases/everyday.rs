@@ -3,7 +3,7 @@
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{KEY, Platform, User};
 
-use super::{IMAGES, cluster, psql, wait_for_output};
+use super::{IMAGES, cluster, moves, psql, wait_for_output};
 use crate::users_push_code::{Repository, assert_contains};
 
 const COUNT_INSTANCES: &str = r"flynn apps | grep -cE 'flynn-[a-z]+-[0-9]' || true";
@@ -50,11 +50,14 @@ fn an_app_uses_every_engine_and_gets_its_data_back() {
     only_the_app_reaches_its_servers(&shop);
     dumps_are_restored(&shop);
     a_token_is_bound_by_its_app_and_its_team(&platform, &shop);
-    copies_are_made_and_removed(&shop);
+    copies_are_made_and_removed(&platform, &shop);
 
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("cluster.tar");
-    a_backup_returns_into_the_cluster(&platform, &shop);
+    a_backup_returns_into_the_cluster(&shop);
+    moves::freeze_a_move(&shop, "shop");
+    let (domain, address) = (Platform::domain("controller"), platform.cluster.host(0).ip());
+    shop.run(&format!("curl -fsS -u :{KEY} -H 'Host: {domain}' -o api.tar {address}/backup"));
     std::fs::copy(shop.dir().join("api.tar"), &backup).unwrap();
     platform.cluster.down().unwrap();
 
@@ -62,6 +65,7 @@ fn an_app_uses_every_engine_and_gets_its_data_back() {
     let user = User::at(&platform).unwrap();
     let shell = Repository::new(&platform, &user, "shell");
     wait_for_output(&shell, &read_fish("shop"), FISH);
+    moves::the_move_of_a_backup_is_undone(&shell, "shop");
     assert_eq!(psql(&shell, "shop", "TABLE extensions_work"), "t");
     assert_contains(&shell.run("flynn -a shop pg info"), &["of 70"]);
     a_backup_that_would_miss_a_database_fails(&platform, &shell);
@@ -125,12 +129,13 @@ fn dumps_are_restored(shop: &Repository<'_>) {
     shop.run("flynn -a twin delete -y --purge");
 }
 
-fn copies_are_made_and_removed(shop: &Repository<'_>) {
+fn copies_are_made_and_removed(platform: &Platform, shop: &Repository<'_>) {
     shop.run("for engine in postgres redis mysql; do flynn -a other resource clone shop/$engine; done");
     assert_contains(&shop.refused("flynn -a other resource move postgres --dedicated --memory 9TB"), &["no host has"]);
+    moves::a_move_is_undone_or_finished_without_its_client_and_its_controller(platform, shop, "other");
     assert_contains(
         &shop.run("flynn -a other resource move postgres --dedicated --memory 2GB"),
-        &["The old copy stays"],
+        &["scaling web: 1=>0", "scaling web: 0=>1", " up\n\nscale completed in", "The old copy stays"],
     );
 
     assert_eq!(shop.run(&read_fish("other")).trim(), FISH);
@@ -143,9 +148,8 @@ fn copies_are_made_and_removed(shop: &Repository<'_>) {
     wait_for_output(shop, "flynn pg psql -- -Atc 'SELECT count(*) FROM pg_database WHERE length(datname) = 32'", "1");
 }
 
-fn a_backup_returns_into_the_cluster(platform: &Platform, shop: &Repository<'_>) {
-    let (domain, address) = (Platform::domain("controller"), platform.cluster.host(0).ip());
-    shop.run(&format!("flynn cluster backup -q --file cluster.tar; curl -fsS -u :{KEY} -H 'Host: {domain}' -o api.tar {address}/backup"));
+fn a_backup_returns_into_the_cluster(shop: &Repository<'_>) {
+    shop.run("flynn cluster backup -q --file cluster.tar");
     lose_fish(shop);
     shop.run("flynn resource remove -y --purge redis");
     wait_for_output(shop, COUNT_INSTANCES, "2");

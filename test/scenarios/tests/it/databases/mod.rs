@@ -3,6 +3,7 @@
 mod everyday;
 mod faults;
 mod mongodb;
+mod moves;
 mod upgrades;
 
 use std::path::Path;

@@ -1,0 +1,92 @@
+//! Parts of the everyday scenario in which a move is interrupted. A locked table keeps the move in its copy for that.
+
+use flynn_scenarios::{Platform, seeded_rng};
+
+use super::{psql, wait_for_output};
+use crate::platforms_survive::{Victim, kill};
+use crate::users_push_code::{Repository, assert_contains};
+
+/// Takes the lock that a dump of the app's database has to wait for. A move does not stop such a one-off job.
+fn lock_table(shell: &Repository<'_>, app: &str) {
+    shell.run(&format!(
+        "setsid flynn -a {app} pg psql -- -c 'BEGIN; LOCK fish; SELECT pg_sleep(600)' </dev/null >/dev/null 2>&1 &"
+    ));
+    let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE usename = user AND wait_event = $$PgSleep$$";
+    wait_for_output(shell, &format!("flynn -a {app} pg psql -- -Atc '{sleepers}'"), "1");
+}
+
+fn unlock_table(shell: &Repository<'_>, app: &str) {
+    let query =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = user AND wait_event = 'PgSleep'";
+    assert_eq!(psql(shell, app, query), "t");
+}
+
+/// Starts a move, and kills the client once the app is stopped and the copy has begun.
+fn start_move_and_kill_client(shell: &Repository<'_>, app: &str) {
+    shell.run(&format!(
+        "flynn -a {app} resource move postgres >../move 2>&1 & client=$!
+        until flynn -a {app} operation | grep -q 'running.*Copy the data'; do
+            kill -0 $client || {{ cat ../move; exit 1; }}; sleep 0.2
+        done
+        kill -9 $client"
+    ));
+    assert_contains(&shell.run(&format!("flynn -a {app} scale")), &["web=0"]);
+}
+
+fn database_url(shell: &Repository<'_>, app: &str) -> String {
+    shell.run(&format!("flynn -a {app} env get DATABASE_URL"))
+}
+
+fn assert_serves(shell: &Repository<'_>, app: &str) {
+    assert_contains(&shell.run(&format!("flynn -a {app} scale; flynn -a {app} ps")), &["web=1", " up "]);
+    assert_eq!(psql(shell, app, "TABLE fish"), "cod");
+}
+
+pub(super) fn a_move_is_undone_or_finished_without_its_client_and_its_controller(
+    platform: &Platform,
+    shell: &Repository<'_>,
+    app: &str,
+) {
+    let (old_url, old_resources) = (database_url(shell, app), shell.run(&format!("flynn -a {app} resource")));
+    lock_table(shell, app);
+
+    start_move_and_kill_client(shell, app);
+    for command in ["scale web=1", "env set A=1", "delete -y", "resource move redis", "resource detach postgres"] {
+        assert_contains(&shell.refused(&format!("flynn -a {app} {command}")), &["Move postgres", "operation cancel"]);
+    }
+    assert_contains(&shell.run(&format!("flynn -a {app} operation cancel")), &["Move postgres: cancelled."]);
+    assert_contains(&shell.run(&format!("flynn -a {app} scale")), &["web=1"]);
+    assert_eq!(shell.run(&format!("flynn -a {app} resource")), old_resources);
+
+    start_move_and_kill_client(shell, app);
+    let followed = std::thread::scope(|scope| {
+        let follower =
+            scope.spawn(|| shell.run(&format!("flynn -a {app} operation follow >../follow 2>&1; cat ../follow")));
+        wait_for_output(shell, "grep -c 'Copy the data' ../follow", "1");
+
+        kill(platform, Victim::Job("controller", "web"), &mut seeded_rng("moves"));
+        let term = "SELECT term FROM operations WHERE ended_at IS NULL";
+        wait_for_output(shell, &format!("flynn -a controller pg psql -- -Atc '{term}'"), "2");
+        unlock_table(shell, app);
+        follower.join().unwrap()
+    });
+
+    assert_contains(&followed, &["==> Start the app", "The old copy stays", "Move postgres: succeeded."]);
+    assert_ne!(database_url(shell, app), old_url);
+    assert_serves(shell, app);
+}
+
+/// Leaves a move with its app stopped, and with a lease as if its controller were still at work.
+pub(super) fn freeze_a_move(shell: &Repository<'_>, app: &str) {
+    lock_table(shell, app);
+    start_move_and_kill_client(shell, app);
+
+    let freeze = "UPDATE operations SET term = term + 1, leased_until = now() + '1 hour' WHERE ended_at IS NULL";
+    psql(shell, "controller", freeze);
+    unlock_table(shell, app);
+}
+
+pub(super) fn the_move_of_a_backup_is_undone(shell: &Repository<'_>, app: &str) {
+    assert_contains(&shell.refused(&format!("flynn -a {app} operation follow")), &["restored from a backup"]);
+    assert_serves(shell, app);
+}
