@@ -7,6 +7,7 @@ import { CopyBlock } from "../ui/CopyBlock";
 import { Section } from "../ui/Page";
 import { Attention } from "./Attention";
 import { Jobs } from "./Jobs";
+import { Operations } from "./Operations";
 import { Processes } from "./Processes";
 import { Timeline } from "./Timeline";
 import { TrafficFigures } from "./TrafficFigures";
@@ -23,6 +24,7 @@ export function OverviewPage() {
       {hasCode && <TrafficFigures metrics={metrics.data} period={RANGES[0].period} />}
       <div className="columns">
         <div className="page">
+          <Operations />
           {hasCode ? (
             <>
               <Processes />

@@ -1,0 +1,122 @@
+import { api, ofApp, POLL, useApi } from "../api/client";
+import { whyNot } from "../api/permissions";
+import type { Operation, OperationState, StepState } from "../api/types";
+import { useApp } from "../app/useApp";
+import { flynnApp } from "../text/command";
+import { capitalize, formatBytes } from "../text/format";
+import { Action } from "../ui/Action";
+import { Badge, Status, type Tone } from "../ui/Badge";
+import { Advice } from "../ui/Banner";
+import { Section } from "../ui/Page";
+import { Time } from "../ui/Time";
+
+/** Progress causes no events. */
+const ACTIVE_POLL_INTERVAL_MS = 1000;
+/** An app has one unfinished operation at most, and that is the newest. `flynn operation` lists the older ones. */
+const SHOWN_OPERATIONS = 3;
+
+const TONES: Record<OperationState, Tone> = {
+  running: "busy",
+  undoing: "warning",
+  succeeded: "success",
+  failed: "error",
+  cancelled: "neutral",
+};
+
+const STEP_TONES: Record<StepState, Tone> = {
+  pending: "neutral",
+  running: "busy",
+  done: "success",
+  undoing: "warning",
+  undone: "neutral",
+  failed: "error",
+};
+
+function isActive({ state }: Operation): boolean {
+  return state === "running" || state === "undoing";
+}
+
+/** The app's latest long operations, such as the move of a database. Shows nothing if there are none. */
+export function Operations() {
+  const { data } = useApi("get", "/apps/{app}/operations", ofApp(useApp()), {
+    refetchInterval: ({ state }) => (state.data?.some(isActive) ? ACTIVE_POLL_INTERVAL_MS : POLL.refetchInterval),
+  });
+  if (!data?.length) return null;
+
+  return (
+    <Section title="Operations" description="The cluster carries these out, also when you close this page.">
+      <ul className="flush rows">
+        {data.slice(0, SHOWN_OPERATIONS).map((operation) => (
+          <OperationRow key={operation.id} operation={operation} />
+        ))}
+      </ul>
+    </Section>
+  );
+}
+
+function OperationRow({ operation }: { operation: Operation }) {
+  const { description, state, author, created_at, error, messages } = operation;
+
+  return (
+    <li className="operation">
+      <div className="row">
+        <div className="grow">
+          <span className="inline wrap" role="status">
+            <strong>{description}</strong>
+            <Badge tone={TONES[state]}>{capitalize(state)}</Badge>
+          </span>
+          <div className="hint">
+            Started <Time value={created_at} />
+            {author && ` by ${author}`}
+          </div>
+        </div>
+        {state === "running" && <CancelOperation operation={operation} />}
+      </div>
+      {isActive(operation) && <Steps operation={operation} />}
+      {[error, ...messages].filter(Boolean).map((text) => (
+        <p key={text}>
+          <Advice text={text} />
+        </p>
+      ))}
+    </li>
+  );
+}
+
+function Steps({ operation: { steps, progress_bytes, retry_reason } }: { operation: Operation }) {
+  return (
+    <ol aria-label="Steps">
+      {steps.map(({ name, description, state }) => {
+        const isCurrent = state === "running" || state === "undoing";
+        return (
+          <li key={name} aria-current={isCurrent ? "step" : undefined}>
+            <Status tone={STEP_TONES[state]}>{description}</Status>{" "}
+            <span className="hint">
+              {state}
+              {isCurrent && progress_bytes > 0 && `, ${formatBytes(progress_bytes)} so far`}
+              {isCurrent && retry_reason && `, trying again: ${retry_reason}`}
+            </span>
+          </li>
+        );
+      })}
+    </ol>
+  );
+}
+
+function CancelOperation({ operation: { id, description, can_cancel } }: { operation: Operation }) {
+  const app = useApp();
+  const tooLate = can_cancel ? undefined : "The operation has made a change that cannot be undone.";
+
+  return (
+    <Action
+      label="Cancel operation"
+      disabledReason={whyNot(app, "deploy") ?? tooLate}
+      title={`Cancel “${description}”`}
+      description="Flynn stops the current step and undoes the earlier ones. The app continues as it was before."
+      submitLabel="Stop and undo"
+      isDestructive
+      command={() => flynnApp(app, "operation", "cancel", id)}
+      run={() => api.DELETE("/apps/{app}/operations/{id}", { params: { path: { app: app.id, id } } })}
+      success="Undoing the operation."
+    />
+  );
+}
