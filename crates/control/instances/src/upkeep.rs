@@ -17,12 +17,14 @@ use crate::{server, tenant};
 /// Finds the work that another controller has left.
 const PASS_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// A pass that has outlasted the wait for a server is loading a dump, so the failure of the pass before it is over.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(300);
 
 pub fn tasks(api: &ApiState) -> Vec<Task> {
     // These are two tasks, so that loading a large dump does not keep a new resource out of the firewalls.
     let tasks = [
         Task::new("database-directory", PASS_INTERVAL, api.clone(), publish),
-        Task::new("database-upkeep", PASS_INTERVAL, api.clone(), finish_work),
+        Task::new("database-upkeep", PASS_INTERVAL, api.clone(), finish_work).recovered_after(RECOVERY_PERIOD),
     ];
     tasks.map(|task| task.retry_after(RETRY_DELAY).woken_by(&api.wakeups.instances)).into()
 }

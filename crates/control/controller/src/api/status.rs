@@ -72,7 +72,14 @@ async fn status(State(api): State<ApiState>, caller: Caller, RawQuery(query): Ra
     // The errors of tasks may name the apps of any team.
     let asks_for_tasks = query.unwrap_or_default().split('&').any(|pair| pair == "tasks=true");
     if asks_for_tasks && caller.is_admin() {
-        data["detail"] = json!({ "tasks": api.task_results.list() });
+        let mut tasks = api.task_results.list();
+        // The status page shows its report to whole private networks, and an error may quote a provider's password.
+        if caller.component().is_some() {
+            for error in tasks.iter_mut().filter_map(|task| task.error.as_mut()) {
+                "flynn-host status shows the reason".clone_into(error);
+            }
+        }
+        data["detail"] = json!({ "tasks": tasks });
     }
     health(healthy, data)
 }

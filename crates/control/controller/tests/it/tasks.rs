@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use flynn_controller::Mode;
-use flynn_test_controller::{Company, Controller};
+use flynn_test_controller::{Caller, Company, Controller, KEY, authorization};
 use flynn_test_support::timeout::seconds;
+use flynn_types::access::component_key;
 use serde_json::{Value, json};
 
 const PATH: &str = "/.well-known/status?tasks=true";
@@ -37,8 +38,14 @@ async fn the_status_has_the_last_result_of_each_task() {
         json!(["dashboard-route", "the cluster has no system app controller yet"]),
         json!(["deletions", null]),
         json!(["expiry", null]),
+        json!(["operations", null]),
     ];
     assert_eq!(results, expected);
+
+    // The status page shows its report to whole private networks, so its component gets no reasons.
+    let status_page = Caller { controller: &controller, authorization: authorization(&component_key(KEY, "status")) };
+    let text = status_page.get(PATH).await.text();
+    assert!(text.contains("flynn-host status") && !text.contains("no system app"), "{text}");
 }
 
 #[tokio::test]
