@@ -32,6 +32,8 @@ Options:
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Outlasts the restart of a controller, a failover of its database, and the replacement of controllers in an update.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+const OUTAGE_HINT: &str = "the cluster continues it, and `flynn operation follow` shows the result";
+const ROLLED_BACK_HINT: &str = "that version does not continue it; if the app is stopped, start it with `flynn scale`";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
@@ -171,19 +173,19 @@ impl<'a> Follower<'a> {
         let deadline = Instant::now() + OUTAGE_TIMEOUT;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let reason = match self.controller.operation(app, id).await {
+            let (reason, hint) = match self.controller.operation(app, id).await {
                 Ok(Some(operation)) => return Ok(operation),
                 Ok(None) if matches!(self.controller.app(app).await, Ok(None)) => {
                     return Err(Failure::not_found("the app of the operation was deleted"));
                 }
-                Ok(None) => "the controller is of an earlier version".to_owned(),
-                Err(err) if err.is_retryable() => err.to_string(),
+                Ok(None) => ("the controller is of an earlier version".to_owned(), ROLLED_BACK_HINT),
+                Err(err) if err.is_retryable() => (err.to_string(), OUTAGE_HINT),
                 Err(err) => return Err(err.into()),
             };
 
             if Instant::now() > deadline {
                 let failure = Failure::new(format!("cannot follow operation {id} any more: {reason}"));
-                return Err(failure.hint("the cluster continues it, and `flynn operation follow` shows the result"));
+                return Err(failure.hint(hint));
             }
         }
     }

@@ -30,7 +30,7 @@ pub(crate) struct Notes {
 pub(crate) struct Pause {
     /// The app's current release when it was stopped.
     pub(crate) release_id: String,
-    /// The formations that were scaled to zero, with their former counts.
+    /// The formations that were scaled to zero, with their former counts. `flynn_store::team::usage` reads them too.
     pub(crate) before: Vec<Formation>,
     /// All formations right afterwards. Their `updated_at` also reveals a scale up and down again.
     pub(crate) after: Vec<Formation>,

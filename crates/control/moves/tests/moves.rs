@@ -173,3 +173,35 @@ async fn a_move_that_cannot_work_is_refused_before_the_app_stops() {
 
     assert_eq!(controller.get("/apps/shop/operations").await.json::<Value>(), json!([]));
 }
+
+#[tokio::test]
+async fn the_stopped_jobs_keep_their_share_of_the_quota() {
+    let company = company().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let controller = &company.controller;
+    let blog = id_of(&developer.post("/apps?team=web", json!({ "name": "blog" })).await);
+    let release = json!({ "app_id": blog, "artifacts": company.release.artifact_ids, "processes": { "web": {} } });
+    let blog_formation = format!("/apps/blog/formations/{}", id_of(&controller.post("/releases", &release).await));
+    assert_eq!(controller.put("/teams/web/quota", &json!({ "jobs": 2 })).await.status, 200);
+
+    stopping(&company, controller.post(MOVE, &json!({})).await).await;
+
+    developer.put(&blog_formation, json!({ "processes": { "web": 1 } })).await.says(403, "quota of jobs=2");
+}
+
+#[tokio::test]
+async fn a_viewer_does_not_see_the_rows_that_a_failed_copy_quotes() {
+    let company = company().await;
+    let viewer = company.member("viewer", "web", "viewer").await;
+    let developer = company.member("developer", "web", "developer").await;
+    let operation = stopping(&company, developer.post(MOVE, json!({})).await).await;
+
+    let fail =
+        "UPDATE operations SET error = 'cannot load the dump: Failing row contains (ada)', retry_reason = 'again: ada'";
+    sqlx::raw_sql(fail).execute(&mut company.controller.database.connect().await).await.unwrap();
+
+    let path = format!("/apps/shop/operations/{}", operation.id);
+    assert!(developer.get(&path).await.text().contains("(ada)"));
+    assert_eq!(viewer.get(&path).await.json::<Operation>().error, "cannot load the dump");
+    assert!(!viewer.get("/apps/shop/operations").await.text().contains(" ada"));
+}

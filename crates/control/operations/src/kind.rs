@@ -29,7 +29,12 @@ pub trait Kind: Send + Sync {
     async fn undo(&self, attempt: &Attempt) -> Result<(), StepError>;
 }
 
-/// The reason of a failed attempt. The app's viewers can read it.
+/// Returns the part of a reason that the app's viewers may read. What follows a colon may quote a program, and thus rows.
+pub fn without_details(reason: &str) -> &str {
+    reason.split_once(": ").map_or(reason, |(summary, _)| summary)
+}
+
+/// The reason of a failed attempt. The app's viewers can read it, [`without_details`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// The runner tries the step again.

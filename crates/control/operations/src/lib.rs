@@ -36,6 +36,6 @@ mod requests;
 mod runner;
 mod table;
 
-pub use kind::{Attempt, Kind, Progress, StepError};
+pub use kind::{Attempt, Kind, Progress, StepError, without_details};
 pub use requests::{NewOperation, RequestError, cancel, find, holder_of, of_app, start};
 pub use runner::{Runner, Timing};

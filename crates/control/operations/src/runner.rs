@@ -14,11 +14,12 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, info, info_span, warn};
 use uuid::Uuid;
 
-use crate::kind::{Attempt, Kind, Progress, StepError};
+use crate::kind::{Attempt, Kind, Progress, StepError, without_details};
 use crate::record::Record;
 use crate::table;
 
 /// Each operation may stream a database through this controller. Further ones wait, or go to another controller.
+/// An operation that has begun, or was cancelled, never waits: its app may be stopped.
 const MAX_CONCURRENT_OPERATIONS: usize = 8;
 /// After so long without a runner, as after the rollback of an update, nobody expects an operation to stop their app any more.
 const MAX_IDLE_DURATION: Duration = Duration::from_secs(3600);
@@ -86,14 +87,13 @@ impl Runner {
     async fn claim_one(&self) -> sqlx::Result<Option<Lease>> {
         // Our own leases expire too while the database fails over. Claiming such an operation would restart its step.
         let own = self.running_ids();
-        if own.len() >= MAX_CONCURRENT_OPERATIONS {
-            return Ok(None);
-        }
+        let has_room = own.len() < MAX_CONCURRENT_OPERATIONS;
 
         let row = sqlx::query(
             "WITH due AS (
                SELECT operation_id, leased_until < now() - make_interval(secs => $3) AS was_idle FROM operations
                WHERE ended_at IS NULL AND leased_until <= now() AND kind = ANY($1) AND operation_id <> ALL($2)
+                 AND ($6 OR term > 0 OR state = 'undoing')
                ORDER BY created_at LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED)
              UPDATE operations o SET term = term + 1, leased_until = now() + make_interval(secs => $4),
                state = CASE WHEN was_idle AND state = 'running' AND NOT is_irreversible THEN 'undoing' ELSE state END,
@@ -105,6 +105,7 @@ impl Runner {
         .bind(MAX_IDLE_DURATION.as_secs_f64())
         .bind(self.timing.lease_duration.as_secs_f64())
         .bind("no controller has worked on the operation for an hour")
+        .bind(has_room)
         .fetch_optional(&mut *flynn_database::acquire(&self.pool).await?)
         .await?;
 
@@ -270,6 +271,6 @@ fn report_end(operation: &Operation) {
     let Operation { id, description, state, error, .. } = operation;
     info!(%state, error, "the operation has ended");
 
-    let reason = if error.is_empty() { String::new() } else { format!(": {error}") };
+    let reason = if error.is_empty() { String::new() } else { format!(": {}", without_details(error)) };
     flynn_app_log::write(&operation.app, format!("operation {id} ({description}) {state}{reason}"));
 }

@@ -517,3 +517,20 @@ async fn only_recent_and_unfinished_operations_are_kept() {
     assert_eq!((kept.len(), &kept[0].id, &kept[50].id), (51, &newest.id, &unfinished.to_string()));
     assert_eq!(flynn_operations::of_app(sql, OTHER_APP).await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn a_waiting_operation_is_cancelled_while_other_teams_keep_the_controller_busy() {
+    let cluster = Cluster::new().await;
+    let mut ids = Vec::new();
+    for number in 100..120 {
+        ids.push(cluster.try_start("script", &[Uuid::from_u128(number)]).await.unwrap());
+    }
+    let controller = cluster.controller(&[("copy", Fault::PauseBefore)]).await;
+    let last = ids[ids.len() - 1];
+    assert_eq!(step_states(&cluster.get(last).await), [StepState::Pending; 3]);
+
+    cluster.cancel(last).await.unwrap();
+    controller.runner.claim_due().await.unwrap();
+
+    assert_eq!(cluster.wait_until_ended(last).await.state, OperationState::Cancelled);
+}

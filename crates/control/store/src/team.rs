@@ -50,6 +50,8 @@ pub async fn set_quota(sql: &mut PgConnection, name: &str, quota: Amounts) -> Re
 }
 
 /// Counts the jobs of all formations, the one-off jobs that run, and the databases, also detached ones.
+///
+/// The jobs that an operation has stopped count too, because it starts them again without asking the quota.
 pub async fn usage(sql: &mut PgConnection, name: &str) -> Result<Amounts> {
     let query = sqlx::query_as(
         "WITH own AS (SELECT app_id FROM apps WHERE team = $1 AND meta->>'flynn-system-app' IS DISTINCT FROM 'true'),
@@ -58,6 +60,10 @@ pub async fn usage(sql: &mut PgConnection, name: &str) -> Result<Amounts> {
            FROM formations f JOIN own USING (app_id) JOIN releases r USING (release_id),
              jsonb_each_text(nullif(f.processes, 'null')) p
            WHERE f.deleted_at IS NULL
+           UNION ALL SELECT p.value::numeric, r.processes->p.key#>>'{resources,memory,limit}'
+           FROM operations o JOIN own USING (app_id), jsonb_array_elements(o.data#>'{pause,before}') f,
+             jsonb_each_text(f->'processes') p, releases r
+           WHERE o.ended_at IS NULL AND r.release_id = (f->>'release')::uuid
            UNION ALL SELECT 1, substring(meta->>$3 FROM '^[0-9]{1,19}$') FROM job_cache JOIN own USING (app_id)
            WHERE coalesce(process_type, '') = '' AND state IN ('starting', 'up')),
          dedicated AS (

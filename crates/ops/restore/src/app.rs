@@ -82,6 +82,14 @@ impl<'a> Restore<'a> {
             Some(app) => app,
             None => self.create(saved).await?,
         };
+
+        // The controller would refuse to stop the app, but only after the restore has marked it as partly replaced.
+        let operations = client.operations(&app.id).await.with_context(|| format!("list the operations of {name}"))?;
+        if let Some(operation) = operations.iter().flatten().find(|operation| !operation.state.has_ended()) {
+            let description = &operation.description;
+            return Err(failure(format!("it has an unfinished operation ({description}): see `flynn operation`")));
+        }
+
         let releases = self.releases(saved, &app).await?;
         let mut loaded = Vec::new();
         let shared = self.shared_with_others(saved, &app).await?;
