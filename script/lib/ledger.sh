@@ -18,7 +18,6 @@ current_revision() {
   echo "$commit+${changes:0:8}"
 }
 
-# A run reads its revision once, because it tests the programs that it has built at its start.
 ledger_open() { # [COMMIT from which on earlier passes count]
   ledger_revision=$(current_revision)
   ledger_since=${1:-}
@@ -28,6 +27,12 @@ ledger_open() { # [COMMIT from which on earlier passes count]
 
 ledger_record() { # NAME, pass or fail
   local revision=$ledger_revision
+  # Each stage compiles the files as they are at its start.
+  if [ "$(current_revision)" != "$ledger_revision" ]; then
+    echo "the result of $1 is not recorded, because the code has changed during the run" >&2
+    return
+  fi
+
   if [ "$2" != pass ]; then revision=failed; fi
   printf '%s\t%s\t%s\n' "$1" "$revision" "$(date -u +%F)" >>"$ledger"
 }

@@ -43,6 +43,11 @@ fn a_new_commit_or_a_changed_file_needs_a_new_run() {
 }
 
 #[test]
+fn nothing_is_recorded_for_a_commit_that_was_edited_during_the_run() {
+    assert_eq!(run("echo 1 >new; ledger_record b pass 2>/dev/null; rm new; remaining"), "b\n");
+}
+
+#[test]
 fn a_failure_takes_an_earlier_pass_back() {
     assert_eq!(run("ledger_record a fail; remaining; ledger_open HEAD; remaining"), "ab\nab\n");
 }
