@@ -244,7 +244,8 @@ impl Platform {
     /// The process type `web` of [`Platform::release`].
     pub fn web(app: &App, script: &str) -> Value {
         let service = format!("{}-web", app.name);
-        let check = json!({"type": "http", "interval": 100_000_000, "threshold": 1, "kill_down": false});
+        // Busybox starts a process for each check.
+        let check = json!({"type": "http", "interval": 250_000_000, "threshold": 1, "kill_down": false});
         json!({
             "args": ["/bin/sh", "-c", script],
             "ports": [{"port": 8080, "proto": "tcp", "service": {"name": service, "create": true, "check": check}}],

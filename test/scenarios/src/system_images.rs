@@ -16,25 +16,25 @@ pub(crate) fn small() -> anyhow::Result<&'static Path> {
     if let Some(dir) = DIR.get() {
         return Ok(dir);
     }
-    let dir = once_per_run(|| build("scenarios", &["slugbuilder-small", "slugrunner-small"]))?;
+    let dir = build_once_per_run("scenarios", &["slugbuilder-small", "slugrunner-small"])?;
     Ok(DIR.get_or_init(|| dir))
 }
 
 /// Each test is a process of its own. Even finding the images in the cache takes seconds, because their key is the digest of
 /// the program, so only the first test of a run looks for them.
-fn once_per_run(build: impl FnOnce() -> anyhow::Result<PathBuf>) -> anyhow::Result<PathBuf> {
-    let Ok(run) = std::env::var("NEXTEST_RUN_ID") else { return build() };
+fn build_once_per_run(subdir: &str, further: &[&str]) -> anyhow::Result<PathBuf> {
+    let Ok(run) = std::env::var("NEXTEST_RUN_ID") else { return build(subdir, further) };
     let cache = crate::image::config().cache_dir;
     std::fs::create_dir_all(&cache)?;
-    let lock = std::fs::File::create(cache.join("scenario-images.lock"))?;
+    let lock = std::fs::File::create(cache.join(format!("scenario-images-{subdir}.lock")))?;
     lock.lock()?;
 
-    let record = cache.join("scenario-images");
+    let record = cache.join(format!("scenario-images-{subdir}"));
     if let Some(dir) = std::fs::read_to_string(&record).unwrap_or_default().strip_prefix(&run) {
         return Ok(dir.into());
     }
 
-    let dir = build()?;
+    let dir = build(subdir, further)?;
     std::fs::write(&record, format!("{run}{}", dir.display()))?;
     Ok(dir)
 }
@@ -46,7 +46,7 @@ pub(crate) fn with_languages() -> anyhow::Result<PathBuf> {
 
 /// Like [`small`], with the images of the database engines. Without them, apps get databases in the platform's own server.
 pub(crate) fn with_engines(engines: &[&str]) -> anyhow::Result<PathBuf> {
-    build(&engines.join("+"), &[&["slugbuilder-small", "slugrunner-small"], engines].concat())
+    build_once_per_run(&engines.join("+"), &[&["slugbuilder-small", "slugrunner-small"], engines].concat())
 }
 
 fn build(subdir: &str, further: &[&str]) -> anyhow::Result<PathBuf> {

@@ -78,12 +78,17 @@ fn lists(platform: &Platform) -> BTreeMap<String, Value> {
 
 #[test]
 fn a_cluster_comes_back_from_its_bucket_with_everything_that_the_api_lists() {
+    lose_and_restore(|_, shop, _| write_numbers(shop, 101, 110));
+}
+
+/// `earlier` happens before the last backup, and writes the numbers up to 110.
+fn lose_and_restore(earlier: fn(&Platform, &Repository<'_>, &Store)) {
     let options = || ClusterOptions { hosts: 3, ..ClusterOptions::default() };
     let platform = cluster(options(), DatabaseApp::IMAGES, None);
     let (user, store) = (User::at(&platform).unwrap(), Store::start());
     let shop = shop(&platform, &user);
     shop.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
-    failovers_spoil_one_backup_and_leave_a_gap(&platform, &shop, &store);
+    earlier(&platform, &shop, &store);
 
     shop.run(ONE_OF_EVERYTHING);
     shop.run("flynn backup run");
@@ -136,4 +141,13 @@ fn failovers_spoil_one_backup_and_leave_a_gap(platform: &Platform, shop: &Reposi
     wait_for_ranges(shop, "postgres", 2);
     write_numbers(shop, 101, 110);
     shop.run(&format!("flynn resource restore --at {} --replace", note_time(shop)));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_cluster_comes_back_after_failovers_and_a_restore_to_a_time() {
+        lose_and_restore(failovers_spoil_one_backup_and_leave_a_gap);
+    }
 }
