@@ -123,6 +123,7 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
         ("post", "/apps/{app}/builds", "/apps/shop/builds".into(), json!({ "kind": "example", "location": "static" })),
         ("post", "/builds/{id}/progress", format!("/builds/{}/progress", fresh()), json!({})),
         ("put", "/apps/{app}/repository", "/apps/shop/repository".into(), json!({ "url": "https://example.com/a" })),
+        ("post", "/apps/{app}/resources/{id}/move", format!("/apps/shop/resources/{release}/move"), json!({})),
         ("post", "/env-files", "/env-files".into(), json!({})),
         (
             "post",
