@@ -51,7 +51,7 @@ async fn each_store_keeps_only_whole_objects_that_only_their_key_opens() {
     }
 }
 
-/// Does what `flynn-host bootstrap --from-backup` does before its first step.
+/// Does what `flynn-host bootstrap --from-backup URL` does before its first step.
 #[tokio::test]
 async fn the_good_backup_of_4c84dd0_is_found_and_verified_with_only_its_key() {
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../test/released/4c84dd0");
