@@ -29,7 +29,7 @@ pub trait Kind: Send + Sync {
     async fn undo(&self, attempt: &Attempt) -> Result<(), StepError>;
 }
 
-/// Returns the part of a reason that the app's viewers may read. What follows a colon may quote a program, and thus rows.
+/// Returns the part of a reason that the app's viewers may read. The text after a colon may quote rows.
 pub fn without_details(reason: &str) -> &str {
     reason.split_once(": ").map_or(reason, |(summary, _)| summary)
 }
