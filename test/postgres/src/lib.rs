@@ -155,7 +155,7 @@ fn change_to_account() -> Vec<String> {
     vec!["setpriv".to_owned(), format!("--reuid={ACCOUNT}"), format!("--regid={ACCOUNT}"), "--init-groups".to_owned()]
 }
 
-/// Returns the archive of a new data directory. Hundreds of tests start a server, and `initdb` takes ten times as long as
+/// Returns the archive of a new data directory. Hundreds of tests start a server, and `initdb` takes longer than
 /// unpacking its result.
 fn data_archive() -> PathBuf {
     let programs = programs();
