@@ -1,4 +1,4 @@
-//! Helpers for tests of every layer: reserved ports, timeouts that grow on slow machines, signed access tokens,
+//! Helpers for tests of every layer: reserved ports, timeouts that grow on slow machines, waits, signed access tokens,
 //! packages of PyPI and npm, and servers that do not wait for the disk.
 
 pub mod install;
@@ -7,3 +7,4 @@ pub mod syncs;
 mod sys;
 pub mod timeout;
 pub mod tokens;
+pub mod wait;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use flynn_operations::{Attempt, Kind, NewOperation, RequestError, Runner, StepError, Timing};
 use flynn_test_postgres::Database;
+use flynn_test_support::timeout::seconds;
+use flynn_test_support::wait;
 use flynn_types::operation::{Operation, OperationState, StepState};
 use parking_lot::Mutex;
 use sqlx::{Connection as _, PgConnection, PgPool};
@@ -18,12 +20,11 @@ use uuid::Uuid;
 const APP: Uuid = Uuid::from_u128(1);
 const OTHER_APP: Uuid = Uuid::from_u128(2);
 const STEPS: [&str; 3] = ["stop", "copy", "start"];
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A lease never expires by itself in these tests, however slow the machine is.
 const TIMING: Timing = Timing {
     lease_duration: Duration::from_secs(3600),
-    renewal_interval: POLL_INTERVAL,
+    renewal_interval: Duration::from_millis(10),
     retry_delay: Duration::from_millis(1),
     max_retry_delay: Duration::from_millis(1),
 };
@@ -130,7 +131,7 @@ impl Controller {
 }
 
 async fn within_timeout<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(flynn_test_support::timeout::seconds(30), work).await.expect("it ends in time")
+    tokio::time::timeout(seconds(30), work).await.expect("it ends in time")
 }
 
 struct Cluster {
@@ -210,14 +211,9 @@ impl Cluster {
     }
 
     async fn wait_until(&self, id: Uuid, condition: impl Fn(&Operation) -> bool) -> Operation {
-        within_timeout(async {
-            loop {
-                let operation = self.get(id).await;
-                if condition(&operation) {
-                    return operation;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+        wait::until("the operation has come that far", seconds(30), async || {
+            let operation = self.get(id).await;
+            if condition(&operation) { Ok(operation) } else { Err(operation) }
         })
         .await
     }
@@ -229,12 +225,13 @@ impl Cluster {
     /// Lets a new controller with these faults take the operation to its end.
     async fn finish(&self, id: Uuid, faults: &[(&'static str, Fault)]) -> Operation {
         let controller = self.controller(faults).await;
-        within_timeout(async {
-            // A claim skips the row while a statement of an earlier controller still has it locked.
-            while !self.get(id).await.state.has_ended() {
+        // A claim skips the row while a statement of an earlier controller still has it locked.
+        wait::until("the operation has ended", seconds(30), async || {
+            let has_ended = self.get(id).await.state.has_ended();
+            if !has_ended {
                 controller.runner.claim_due().await.unwrap();
-                tokio::time::sleep(POLL_INTERVAL).await;
             }
+            has_ended
         })
         .await;
         controller.wait_until_idle().await;

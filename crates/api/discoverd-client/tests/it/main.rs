@@ -38,12 +38,7 @@ async fn round(watch: &mut Watch) -> Vec<String> {
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
-    let waited = tokio::time::timeout(limit(), async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "waited in vain until {what}");
+    flynn_test_support::wait::until(what, limit(), async || condition()).await;
 }
 
 #[tokio::test]

@@ -150,12 +150,7 @@ async fn a_pass_that_keeps_running_clears_the_error_of_the_one_before() {
     rig.next_pass().await.fail("failover");
     let _endless = rig.next_pass().await;
 
-    let cleared = async {
-        while rig.status().error.is_some() {
-            tokio::time::sleep(SHORT_DELAY).await;
-        }
-    };
-    timeout(seconds(10), cleared).await.expect("the error is cleared");
+    flynn_test_support::wait::until("the error is cleared", seconds(10), async || rig.status().error.is_none()).await;
     assert!(rig.status().is_running);
 }
 

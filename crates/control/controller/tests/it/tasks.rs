@@ -1,7 +1,5 @@
 //! The background tasks that a controller runs in each mode, and their last results.
 
-use std::time::Duration;
-
 use flynn_controller::Mode;
 use flynn_test_controller::{Caller, Company, Controller, KEY, authorization};
 use flynn_test_support::timeout::seconds;
@@ -9,7 +7,6 @@ use flynn_types::access::component_key;
 use serde_json::{Value, json};
 
 const PATH: &str = "/.well-known/status?tasks=true";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 async fn tasks(controller: &Controller) -> Vec<Value> {
     let status: Value = controller.get(PATH).await.json();
@@ -21,16 +18,12 @@ async fn the_status_has_the_last_result_of_each_task() {
     // The route of this site needs the app `controller`, which does not exist here.
     let controller = Controller::start_with(|config| config.dashboard_domain = "login.example.com".into()).await;
 
-    let first_passes = async {
-        loop {
-            let tasks = tasks(&controller).await;
-            if !tasks.is_empty() && tasks.iter().all(|task| !task["finished_at"].is_null()) {
-                return tasks;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    let tasks = tokio::time::timeout(seconds(60), first_passes).await.expect("each task makes a pass");
+    let tasks = flynn_test_support::wait::until("each task has made a pass", seconds(60), async || {
+        let tasks = tasks(&controller).await;
+        let have_passed = !tasks.is_empty() && tasks.iter().all(|task| !task["finished_at"].is_null());
+        if have_passed { Ok(tasks) } else { Err(tasks) }
+    })
+    .await;
 
     let results: Vec<_> = tasks.iter().map(|task| json!([task["name"], task["error"]])).collect();
     let expected = [

@@ -3,7 +3,6 @@
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use flynn_controller::{Discovery, Mode};
 use flynn_discoverd::{Config, Discoverd};
@@ -15,16 +14,10 @@ use flynn_types::engine::{DATABASES, Engine, InstanceName, TenantId};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RESOURCE: &str = "33333333-3333-3333-3333-333333333333";
 
 async fn wait_until(what: &str, condition: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !condition().await {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(seconds(60), waiting).await.expect(what);
+    flynn_test_support::wait::until(what, seconds(60), condition).await;
 }
 
 /// A developer asks for a Redis, which gets an instance of its own. The request fails when it looks for the instance's primary.

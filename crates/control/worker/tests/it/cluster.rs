@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use flynn_controller::Mode;
 use flynn_controller_client::{Client as ControllerClient, FeedEvent};
@@ -37,15 +37,8 @@ pub(crate) fn wait_timeout() -> Duration {
 }
 
 /// Polls until `poll` returns a value.
-pub(crate) async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + wait_timeout();
-    loop {
-        if let Some(value) = poll().await {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+pub(crate) async fn wait_until<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    flynn_test_support::wait::until(what, wait_timeout(), poll).await
 }
 
 /// The servers of one test. They stop when it is dropped.

@@ -40,15 +40,8 @@ fn fresh(directory: &str) -> CertificateRecord {
     }
 }
 
-async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    loop {
-        if let Some(found) = check().await {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+async fn until<T>(what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
+    flynn_test_support::wait::until(what, WAIT_TIMEOUT, check).await
 }
 
 #[tokio::test]

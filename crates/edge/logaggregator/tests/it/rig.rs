@@ -24,15 +24,8 @@ use tokio_util::task::AbortOnDropHandle;
 pub(crate) const APP: &str = "5f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b11";
 
 /// Waits until `check` returns a value.
-pub(crate) async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
-    loop {
-        if let Some(found) = check().await {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+pub(crate) async fn wait_until<T>(what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
+    flynn_test_support::wait::until(what, flynn_test_support::timeout::seconds(60), check).await
 }
 
 /// A running aggregator. It stops with the test.

@@ -84,15 +84,8 @@ fn trust(pebble: &Pebble) -> Trust {
 }
 
 /// Polls until the check returns a value.
-async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_test_support::timeout::factor() * 2;
-    loop {
-        if let Some(seen) = check().await {
-            return seen;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn until<T>(what: &str, check: impl AsyncFnMut() -> Option<T>) -> T {
+    flynn_test_support::wait::until(what, WAIT_TIMEOUT * flynn_test_support::timeout::factor() * 2, check).await
 }
 
 /// Waits until a client that trusts only this server gets the app's response over HTTPS.

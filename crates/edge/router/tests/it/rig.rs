@@ -199,15 +199,12 @@ where
     T: PartialEq + std::fmt::Debug,
     F: Future<Output = T>,
 {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let last = check().await;
-        if last == expected {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{expected:?} is awaited, the last answer is {last:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let what = format!("the answer is {expected:?}");
+    flynn_test_support::wait::until(&what, WAIT_TIMEOUT, async || {
+        let answer = check().await;
+        if answer == expected { Ok(()) } else { Err(answer) }
+    })
+    .await;
 }
 
 /// Returns this process's peak memory use.

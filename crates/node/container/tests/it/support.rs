@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use flynn_container::{Container, ContainerSpec, Limits, Reconnect, Runtime, RuntimeConfig};
 use flynn_types::init::{ExitRecord, InitConfig, InitState, files, spool};
@@ -303,14 +303,7 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
 
 /// Waits until `check` succeeds. On timeout, panics with its last error.
 pub(crate) async fn eventually<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + test_timeout();
-    loop {
-        match check() {
-            Ok(value) => return value,
-            Err(last) if Instant::now() > deadline => panic!("{what} did not come: {last:?}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
-        }
-    }
+    flynn_test_support::wait::until(what, test_timeout(), async || check()).await
 }
 
 pub(crate) async fn wait_until_process_exits(pid: i32) {

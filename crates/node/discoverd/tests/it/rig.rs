@@ -109,14 +109,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Result<T, String>>>(
     what: &str,
     mut check: impl FnMut() -> F,
 ) -> T {
-    let deadline = tokio::time::Instant::now() + limit();
-    loop {
-        match check().await {
-            Ok(value) => return value,
-            Err(seen) if tokio::time::Instant::now() > deadline => panic!("{what}: last seen {seen}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
-        }
-    }
+    flynn_test_support::wait::until(what, limit(), async || check().await).await
 }
 
 impl TestNode {

@@ -147,14 +147,7 @@ impl Spool {
 
 /// Waits until `condition` returns a value.
 pub(crate) async fn wait_until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + wait_timeout();
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    flynn_test_support::wait::until(what, wait_timeout(), async || condition()).await
 }
 
 pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
