@@ -2,7 +2,7 @@
 //!
 //! [`Database::create`] gives a test a database of its own. The first call in a process starts a server in a temporary
 //! directory, on a Unix socket, as an unprivileged user; later ones share it. Databases are copies of a template, which
-//! the caller prepares once. [`DedicatedServer`] is one that a test may break.
+//! the caller prepares once for each build of the test program. [`DedicatedServer`] is one that a test may break.
 //!
 //! **Invariant:** nothing outlives the test. A supervising shell in its own session waits until the test process exits
 //! or is killed, then stops the server and removes the directory.
@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod own;
+mod template;
 
 pub use own::{DedicatedServer, Limits};
 
@@ -37,23 +38,19 @@ pub struct Database {
 }
 
 impl Database {
-    /// A copy of the template, which `prepare` fills when it is needed for the first time in this process.
+    /// A copy of the template, which `prepare` fills when it is needed for the first time. All calls in one test program must
+    /// prepare the same.
     ///
     /// # Panics
     ///
     /// If the server cannot be started.
     pub async fn create<F: Future<Output = ()>>(prepare: impl FnOnce(PgConnectOptions) -> F) -> Self {
-        static TEMPLATE: OnceCell<()> = OnceCell::const_new();
+        static SERVER: OnceCell<Server> = OnceCell::const_new();
         static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let server = Server::shared();
-        TEMPLATE
-            .get_or_init(|| async {
-                server.execute_as_admin("CREATE DATABASE template_of_tests").await;
-                prepare(server.options("template_of_tests")).await;
-            })
-            .await;
+        let server = SERVER.get_or_init(|| async { Server::start(&template::archive(prepare).await) }).await;
+
         let name = format!("test_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        server.execute_as_admin(&format!("CREATE DATABASE {name} TEMPLATE template_of_tests")).await;
+        server.execute_as_admin(&format!("CREATE DATABASE {name} TEMPLATE {}", template::NAME)).await;
         Self { options: server.options(&name), name }
     }
 
@@ -104,16 +101,17 @@ struct Server {
 }
 
 impl Server {
+    /// Returns the server of the empty databases.
     fn shared() -> &'static Self {
         static SERVER: OnceLock<Server> = OnceLock::new();
         static STARTING: Mutex<()> = Mutex::new(());
         let _one = STARTING.lock().expect("the server of the tests has started before");
-        SERVER.get_or_init(Self::start)
+        SERVER.get_or_init(|| Self::start(&data_archive()))
     }
 
-    fn start() -> Self {
+    fn start(archive: &Path) -> Self {
         let programs = programs();
-        let dir = create_server_dir();
+        let dir = create_server_dir(archive);
         let mut supervisor = Command::new("setsid");
         supervisor.args(change_to_account());
         supervisor.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&dir);
@@ -171,7 +169,7 @@ fn data_archive() -> PathBuf {
 }
 
 /// Creates a directory that only the server's account can access, with the archive of its data.
-fn create_server_dir() -> PathBuf {
+fn create_server_dir(archive: &Path) -> PathBuf {
     let dir = tempfile::Builder::new().prefix("flynn-pg-").tempdir().expect("make a folder").keep();
     if nix::unistd::Uid::effective().is_root() {
         let account = nix::unistd::User::from_name(ACCOUNT).ok().flatten();
@@ -181,9 +179,8 @@ fn create_server_dir() -> PathBuf {
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700)).expect("close the folder");
 
     // A link fails if the cache is on another file system.
-    let archive = data_archive();
     let copy = dir.join("data.tar");
-    std::fs::hard_link(&archive, &copy).or_else(|_| std::fs::copy(&archive, &copy).map(drop)).expect("copy the data");
+    std::fs::hard_link(archive, &copy).or_else(|_| std::fs::copy(archive, &copy).map(drop)).expect("copy the data");
     dir
 }
 
