@@ -89,6 +89,7 @@ async function addADomain(story: Story) {
   await admin.page.getByRole("radio", { name: "The cluster's certificate" }).check();
   await admin.submit();
 
+  await admin.waitFor(admin.page.getByText("Added the domain."));
   await admin.waitFor(admin.row(`www.${domain}`));
   await visitSite(story, "www", (text) => text.includes("Good morning"));
 }

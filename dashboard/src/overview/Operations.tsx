@@ -113,6 +113,7 @@ function CancelOperation({ operation: { id, description, can_cancel } }: { opera
       title={`Cancel “${description}”`}
       description="Flynn stops the current step and undoes the earlier ones. The app continues as it was before."
       submitLabel="Stop and undo"
+      cancelLabel="Keep running"
       isDestructive
       command={() => flynnApp(app, "operation", "cancel", id)}
       run={() => api.DELETE("/apps/{app}/operations/{id}", { params: { path: { app: app.id, id } } })}

@@ -12,6 +12,8 @@ interface DialogProps<Result> {
   /** Says what will happen. For a destructive action, says what will be lost. */
   description: ReactNode;
   submitLabel: string;
+  /** The label of the button that closes the dialog, where "Cancel" could mean the action itself. */
+  cancelLabel?: string;
   isDestructive?: boolean;
   /** A name that the person must type first, where data is lost for good. */
   confirmation?: string;
@@ -94,6 +96,7 @@ function ActionDialog<Result>(props: DialogProps<Result> & { onClose: () => void
         command={props.command}
         onSubmit={mutation.mutate}
         onCancel={onClose}
+        cancelLabel={props.cancelLabel}
       >
         {props.children}
         {confirmation && (

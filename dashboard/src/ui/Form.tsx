@@ -37,11 +37,13 @@ interface FormProps {
   command?: (value: FormValues) => string;
   onSubmit: (value: FormValues) => void;
   onCancel?: () => void;
+  cancelLabel?: string;
   children: ReactNode;
 }
 
 /** A form that shows the progress and the error of its request. */
-export function Form({ mutation, submitLabel, variant = "primary", command, onSubmit, onCancel, children }: FormProps) {
+export function Form(props: FormProps) {
+  const { mutation, submitLabel, variant = "primary", command, onSubmit, onCancel, cancelLabel, children } = props;
   const form = useRef<HTMLFormElement>(null);
   const { error = null, isPending = false } = mutation ?? {};
   const [commandText, setCommandText] = useState("");
@@ -83,7 +85,7 @@ export function Form({ mutation, submitLabel, variant = "primary", command, onSu
         </Button>
         {onCancel && (
           <Button variant="quiet" onPress={onCancel} preventFocusOnPress>
-            {isPending ? "Close" : "Cancel"}
+            {isPending ? "Close" : (cancelLabel ?? "Cancel")}
           </Button>
         )}
       </div>

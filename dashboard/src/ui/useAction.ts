@@ -34,7 +34,11 @@ export function useAction<Result>(
     onMutate() {
       isRunning.current = true;
     },
-    onSuccess: (result) => onSuccess(result, isOpen.current),
+    onSuccess(result) {
+      // Success closes the dialog. That must not count as closing it early, whose toast would replace the one of the success.
+      isRunning.current = false;
+      onSuccess(result, isOpen.current);
+    },
     onError(error) {
       if (!isOpen.current) toast(`${title}: ${error.message}`, "error");
     },
