@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let operation = select(operations, app, arguments.value("<id>"))?;
             let undoing = controller.cancel_operation(&operation.app, &operation.id).await?;
             let ended = Follower::new(&controller, undoing, true).wait().await?;
-            if ended.steps.iter().any(|step| step.state == StepState::Failed) {
+            if !is_undone(&ended) {
                 return Err(Failure::new(format!("operation {} has ended, but is not completely undone", ended.id)));
             }
             output::print_line(&format!("{}: {}.", ended.description, ended.state))
@@ -110,10 +110,19 @@ fn step_line(step: &OperationStep) -> String {
 
 /// Fails with the reason of an operation that has failed or was cancelled.
 pub(super) fn check_succeeded(operation: &Operation) -> Result<(), Failure> {
-    match operation.state {
-        OperationState::Succeeded => Ok(()),
-        _ => Err(Failure::new(&operation.error)),
+    if operation.state == OperationState::Succeeded {
+        return Ok(());
     }
+
+    if is_undone(operation) {
+        output::message(&format!("{} was undone, and the app is as it was before.", operation.description));
+    }
+    Err(Failure::new(&operation.error))
+}
+
+/// A step stays failed if it could not be undone, or if the operation had become irreversible.
+fn is_undone(operation: &Operation) -> bool {
+    operation.steps.iter().all(|step| step.state != StepState::Failed)
 }
 
 /// Polls an operation, and reports its changes on stderr. Leaving does not affect the operation.

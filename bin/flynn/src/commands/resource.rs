@@ -334,6 +334,13 @@ async fn remove(
     };
 
     let Resource { id, apps, .. } = &attachment.resource;
+    // The advice of a move to remove its old copy is out of date once people have gone back to that copy.
+    let former_name = copy::former_name(attachment);
+    if attachment.is_main && reference.is_some_and(|reference| reference.eq_ignore_ascii_case(&former_name)) {
+        return Err(Failure::new(format!(
+            "{former_name} is the main {provider} resource of {app} again: to delete it all the same, name it by its id {id}"
+        )));
+    }
     for user in apps {
         if let Some(other) = controller.app(user).await?.filter(|other| other.name != app && other.id != app) {
             let name = other.name;

@@ -106,6 +106,9 @@ async fn original(
     if original.provider_id != provider.id {
         return Err(invalid("", format!("the resource {id} is not one of {}", provider.name)));
     }
+    if !is_past {
+        tenant::check_loaded(sql, &original).await?;
+    }
     Ok(original)
 }
 

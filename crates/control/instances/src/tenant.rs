@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flynn_core::ApiState;
+use flynn_database::saved_dumps;
 use flynn_destination::streams::Chunks;
 use flynn_sirenia_client::TenantClient;
 use flynn_store as store;
@@ -12,6 +13,7 @@ use flynn_store::{Result, invalid};
 use flynn_types::controller::Resource;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
+use flynn_types::error::ApiError;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
@@ -61,6 +63,15 @@ pub(crate) fn check_options(engine: &Engine, options: &ResourceOptions) -> Resul
         }
         _ => Ok(()),
     }
+}
+
+/// Fails while the dump of a restored cluster waits for this resource, because a copy would lack that data.
+pub async fn check_loaded(sql: &mut PgConnection, resource: &Resource) -> Result<()> {
+    if saved_dumps::waiting(sql).await?.contains(&resource.external_id) {
+        let text = format!("the resource {} is still being loaded from a backup: see `flynn-host status`", resource.id);
+        return Err(ApiError::conflict(text).into());
+    }
+    Ok(())
 }
 
 /// Returns a resource that the caller has to record soon. Otherwise its tenant is removed again.

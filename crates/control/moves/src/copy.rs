@@ -13,8 +13,8 @@ use flynn_types::operation::{RESULT_RELEASE, RESULT_RESOURCE};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use sqlx::PgConnection;
 
-use crate::jobs;
 use crate::notes::Notes;
+use crate::{jobs, own_variables};
 
 pub(crate) async fn copy_and_switch(api: &ApiState, attempt: &Attempt, mut notes: Notes) -> Result<()> {
     if notes.has_switched {
@@ -62,6 +62,7 @@ async fn switch(api: &ApiState, attempt: &Attempt, mut notes: Notes, new: Resour
         quota::check(change.sql(), &app, Demand::of_database(memory_bytes)).await?;
     }
 
+    let own_variables = own_variables::names(change.sql(), &app, &old).await?;
     let (new, former_name) = resources::replace(&mut change, &app, &old, new).await?;
     let label = if old.name.is_empty() { &old.provider_name } else { &old.name };
     app.release_id = releases::renew_stopped(&mut change, &app, &format!("Move {label}")).await?.id;
@@ -72,8 +73,16 @@ async fn switch(api: &ApiState, attempt: &Attempt, mut notes: Notes, new: Resour
     attempt.save(change.sql(), &notes).await?;
 
     let result = BTreeMap::from([(RESULT_RESOURCE, &*new.id), (RESULT_RELEASE, &*app.release_id)]);
-    let provider = &old.provider_name;
-    let message = format!("The old copy stays attached. `flynn resource remove {provider} {former_name}` deletes it.");
+    let message = match own_variables {
+        Some(names) => format!(
+            "The old copy stays attached as {former_name}. These variables of yours still lead to it: {names}. \
+             Set them anew before you start the app."
+        ),
+        None => format!(
+            "The old copy stays attached. `flynn resource remove {} {former_name}` deletes it.",
+            old.provider_name
+        ),
+    };
     attempt.make_irreversible(change.sql(), &result, &[message]).await?;
     change.commit().await?;
 

@@ -74,7 +74,7 @@ pub(crate) async fn check_still_stopped(sql: &mut PgConnection, app: &App, notes
     }
 }
 
-/// Gives the app its former counts, and notes the requests. The caller saves the notes in the same transaction.
+/// Restores the app's former counts, and notes the requests. The caller saves the notes in the same transaction.
 pub(crate) async fn end_pause(change: &mut Change, app: &App, notes: &mut Notes) -> Result<()> {
     notes.scale_requests.clear();
     let Some(pause) = notes.pause.take() else { return Ok(()) };

@@ -24,6 +24,7 @@ mod api;
 mod copy;
 mod jobs;
 mod notes;
+mod own_variables;
 mod steps;
 
 pub use api::endpoints;

@@ -1,6 +1,7 @@
 //! The data of a move. It is a stored format, which the controllers of two versions read during an update.
 
 use flynn_core::app_data::attachments;
+use flynn_instances::tenant;
 use flynn_store::{self as store, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, Formation, ResourceAttachment, ScaleRequest};
 use flynn_types::engine::ResourceOptions;
@@ -8,6 +9,8 @@ use flynn_types::error::ApiError;
 use flynn_types::operation::MoveTarget;
 use serde::{Deserialize, Serialize};
 use sqlx::PgConnection;
+
+use crate::own_variables;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -64,6 +67,8 @@ impl Notes {
                 ApiError::conflict(format!("{} is being deployed: move the resource afterwards", app.name)).into()
             );
         }
+        tenant::check_loaded(sql, &attachment.resource).await?;
+        own_variables::check(sql, app, &attachment).await?;
         Ok(attachment)
     }
 }

@@ -1,8 +1,6 @@
 //! Moves in a controller without hosts, up to their copy. The tests play the scheduler. The scenario `databases::everyday` has
 //! the copy and the switch.
 
-use std::time::Duration;
-
 use flynn_test_controller::{Company, RESOURCE, Response, id_of};
 use flynn_types::controller::{ExpandedFormation, Formation};
 use flynn_types::operation::{Operation, OperationState};
@@ -10,7 +8,6 @@ use serde_json::{Value, json};
 
 const DATABASE: &str = "33333333-3333-3333-3333-333333333333";
 const MOVE: &str = "/apps/shop/resources/33333333-3333-3333-3333-333333333333/move";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The app `shop` runs two jobs on tagged hosts, and has a database in an instance.
 async fn company() -> Company {
@@ -23,7 +20,8 @@ async fn company() -> Company {
     let release = id_of(&controller.post("/releases", &release).await);
     controller.post("/apps/flynn-databases/deploy", &json!({ "id": release })).await.json::<Value>();
 
-    let database = json!({ "external_id": "/instances/flynn-postgres-17/a:b", "apps": ["shop"] });
+    let env = json!({ "PGPASSWORD": "f00d", "DATABASE_URL": "postgres://a:f00d@server/b" });
+    let database = json!({ "external_id": "/instances/flynn-postgres-17/a:b", "env": env, "apps": ["shop"] });
     controller.get("/providers/postgres").await.json::<Value>();
     controller.put(&format!("/providers/postgres/resources/{DATABASE}"), &database).await.json::<Value>();
     let formation = json!({ "processes": { "web": 2 }, "tags": { "web": { "disk": "ssd" } } });
@@ -40,12 +38,8 @@ async fn formation(company: &Company) -> Formation {
 }
 
 async fn wait_until(condition: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !condition().await {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(flynn_test_support::timeout::seconds(30), waiting).await.expect("it happens in time");
+    flynn_test_support::wait::until("the move has come that far", flynn_test_support::timeout::seconds(30), condition)
+        .await;
 }
 
 /// Returns a move that waits for the scheduler to stop the app.
@@ -126,6 +120,37 @@ async fn a_move_is_undone_if_a_controller_of_an_earlier_version_has_scaled_the_a
     let ended = schedule_until_ended(&company, &operation).await;
     assert_eq!((ended.state, &*ended.error), (OperationState::Failed, "shop was scaled during the move"));
     assert_eq!(formation(&company).await.processes["web"], 5);
+}
+
+#[tokio::test]
+async fn a_database_that_a_restore_has_yet_to_load_is_neither_moved_nor_copied() {
+    let company = company().await;
+    let controller = &company.controller;
+    let dump = "INSERT INTO saved_dumps VALUES ('/instances/flynn-postgres-17/a:b', 0, '{}', 'rows')";
+    sqlx::raw_sql(dump).execute(&mut controller.database.connect().await).await.unwrap();
+
+    controller.post(MOVE, &json!({})).await.says(409, "is still being loaded from a backup");
+
+    let copy = json!({ "apps": ["other"], "config": { "copy_of": DATABASE } });
+    controller.post("/providers/postgres/resources", &copy).await.says(409, "is still being loaded from a backup");
+}
+
+#[tokio::test]
+async fn an_app_with_its_own_url_of_the_database_is_moved_only_while_it_is_stopped() {
+    let company = company().await;
+    let controller = &company.controller;
+    let mut release: Value = controller.get("/apps/shop/release").await.json();
+    release["id"].take();
+    release["env"]["DATABASE_URL"] = "postgres://a:f00d@server/b?sslmode=require".into();
+    release["env"]["REPORTS_URL"] = "postgres://c:other@server/d".into();
+    release["processes"]["web"]["env"]["DB_PASS"] = "f00d".into();
+    let release = json!({ "id": id_of(&controller.post("/releases", &release).await) });
+    controller.put("/apps/shop/release", &release).await.json::<Value>();
+
+    controller.post(MOVE, &json!({})).await.says(409, "variables that you have set: DATABASE_URL, DB_PASS. Scale");
+
+    controller.put(&formation_path(&company), &json!({ "processes": { "web": 0 } })).await.json::<Value>();
+    assert_eq!(controller.post(MOVE, &json!({})).await.json::<Operation>().state, OperationState::Running);
 }
 
 #[tokio::test]

@@ -271,6 +271,11 @@ fn report_end(operation: &Operation) {
     let Operation { id, description, state, error, .. } = operation;
     info!(%state, error, "the operation has ended");
 
-    let reason = if error.is_empty() { String::new() } else { format!(": {}", without_details(error)) };
-    flynn_app_log::write(&operation.app, format!("operation {id} ({description}) {state}{reason}"));
+    let outcome = match state {
+        // The text says "cancelled by" and the name.
+        OperationState::Cancelled => without_details(error).to_owned(),
+        _ if error.is_empty() => state.to_string(),
+        _ => format!("{state}: {}", without_details(error)),
+    };
+    flynn_app_log::write(&operation.app, format!("operation {id} ({description}) {outcome}"));
 }

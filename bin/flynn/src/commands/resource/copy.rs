@@ -72,6 +72,11 @@ pub(super) fn refuse_shared(old: &ResourceAttachment) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the name under which a resource stays attached after a copy has replaced it.
+pub(super) fn former_name(old: &ResourceAttachment) -> String {
+    format!("OLD_{:.8}", old.resource.id.to_uppercase())
+}
+
 pub(super) async fn copy_and_switch(
     controller: &Client,
     app: &str,
@@ -82,7 +87,7 @@ pub(super) async fn copy_and_switch(
     let options = ResourceOptions { copy_of: Some(old.resource.id.clone()), ..options };
     let new = provision(controller, app, &old.resource.provider_id, "", &options).await?;
 
-    let former = format!("OLD_{:.8}", old.resource.id.to_uppercase());
+    let former = former_name(old);
     controller.attach_resource(app, &old.resource, &former, false).await?;
     controller.attach_resource(app, &new, &old.name, old.is_main).await?;
     deploy::redeploy(controller, app, &format!("{verb} {}", label(old))).await?;

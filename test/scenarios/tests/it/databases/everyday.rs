@@ -143,6 +143,7 @@ fn copies_are_made_and_removed(platform: &Platform, shop: &Repository<'_>) {
     assert_contains(&shop.run("flynn -a other pg info"), &["of 70"]);
     assert_contains(&shop.run("flynn -a other scale"), &["web=1"]);
 
+    moves::the_old_copy_is_not_removed_after_going_back_to_it(shop, "other");
     shop.run("flynn -a other delete -y --purge");
     wait_for_output(shop, COUNT_INSTANCES, "3");
     wait_for_output(shop, "flynn pg psql -- -Atc 'SELECT count(*) FROM pg_database WHERE length(datname) = 32'", "1");

@@ -76,6 +76,17 @@ pub(super) fn a_move_is_undone_or_finished_without_its_client_and_its_controller
     assert_serves(shell, app);
 }
 
+pub(super) fn the_old_copy_is_not_removed_after_going_back_to_it(shell: &Repository<'_>, app: &str) {
+    let advice = shell.run(&format!("flynn -a {app} operation follow"));
+    let removal = advice.split('`').find_map(|quoted| quoted.strip_prefix("flynn resource remove")).unwrap();
+    let name = removal.split(' ').next_back().unwrap();
+
+    shell.run(&format!("flynn -a {app} resource promote {name}"));
+
+    let refusal = shell.refused(&format!("flynn -a {app} resource remove -y {removal}"));
+    assert_contains(&refusal, &["is the main postgres resource"]);
+}
+
 /// Leaves a move with its app stopped, and with a lease as if its controller were still at work.
 pub(super) fn freeze_a_move(shell: &Repository<'_>, app: &str) {
     lock_table(shell, app);
@@ -87,6 +98,9 @@ pub(super) fn freeze_a_move(shell: &Repository<'_>, app: &str) {
 }
 
 pub(super) fn the_move_of_a_backup_is_undone(shell: &Repository<'_>, app: &str) {
-    assert_contains(&shell.refused(&format!("flynn -a {app} operation follow")), &["restored from a backup"]);
+    assert_contains(
+        &shell.refused(&format!("flynn -a {app} operation follow")),
+        &["was undone", "restored from a backup"],
+    );
     assert_serves(shell, app);
 }
