@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Host, wait_until};
 use flynn_membership::api::{NEXT_SECRET_PATH, SECRET_PATH};
-use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, Report, User, block_on, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, Report, User, block_on, registers, under_load};
 use flynn_types::discoverd::MEMBERSHIP_SERVICE;
 use http::Method;
 use serde_json::{Value, json};
@@ -17,8 +17,14 @@ fn secret_of(host: Host<'_>) -> String {
     serde_json::from_slice(&std::fs::read(host.dir().join("state/cluster-secret.json")).unwrap()).unwrap()
 }
 
+/// Writes from inside the host's network, because a host that does not lead redirects to the leader's address.
 fn write_document(host: Host<'_>, service: &str, value: &Value) {
-    block_on(Node::of(host).discoverd().document::<Value>(service).update(|_| Some(value.clone()))).unwrap();
+    let client = registers::client_on(host, &[host]).with_retry_timeout(CHANGE_TIMEOUT);
+    host.in_network(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(client.document::<Value>(service).update(|_| Some(value.clone()))).unwrap();
+    })
+    .unwrap();
 }
 
 /// Each deployment changes the upstream of standbys, as a drain does.
