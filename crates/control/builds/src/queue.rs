@@ -39,7 +39,7 @@ pub fn tasks(api: &ApiState) -> Vec<Task> {
     ]
 }
 
-/// Tells the receivers if a build can start.
+/// Notifies the receivers if a build can start.
 async fn dispatch(api: ApiState) -> Result<Outcome> {
     let can_start = store::build::review(&mut *api.sql().await?).await?;
     if !can_start {

@@ -22,7 +22,7 @@ fn domain_of(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Gives a route the managed certificate of a domain. The route's own certificate stays as a fallback.
+/// Assigns the managed certificate of a domain to a route. The route's own certificate stays as a fallback.
 pub(crate) async fn attach(change: &mut Change, route_id: Uuid, domain: &str) -> Result<()> {
     if !store::acme::config(change.sql()).await?.object.enabled {
         return Err(invalid("", DISABLED));

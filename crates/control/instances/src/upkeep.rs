@@ -1,4 +1,4 @@
-//! Tells the hosts which apps may reach an instance, removes abandoned tenants, and loads the dumps of a restored backup.
+//! Publishes which apps may reach an instance, removes abandoned tenants, and loads the dumps of a restored backup.
 
 use std::time::Duration;
 

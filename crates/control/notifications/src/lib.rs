@@ -1,4 +1,4 @@
-//! Tells people when a problem begins, and when it is over.
+//! Notifies people when a problem begins, and when it is over.
 //!
 //! ```text
 //! database, status report ─► problems ─► ledger: open problems and unsent messages ─► e-mail, webhooks

@@ -72,7 +72,7 @@ impl Error {
         self.into_api_error().map_or_else(|| "not found".to_owned(), |error| error.message)
     }
 
-    /// Gives a 404 the name of the object, for one that the request's path does not name.
+    /// Adds the name of the object to a 404, for one that the request's path does not name.
     pub fn naming(self, kind: &str, name: &str) -> Self {
         match self {
             Self::Concealed => draft::refuse(NO_ACCESS),

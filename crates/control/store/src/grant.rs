@@ -56,7 +56,7 @@ pub async fn of_user(sql: &mut PgConnection, email: &str) -> Result<Vec<Grant>> 
     Ok(all(&sqlx::query(select!("email = $1")).bind(email).fetch_all(sql).await?, grant)?)
 }
 
-/// Gives, changes or takes a role. Returns the previous one.
+/// Grants, changes or revokes a role. Returns the previous one.
 pub async fn set(sql: &mut PgConnection, email: &str, target: &Target, role: Option<Role>) -> Result<Option<Role>> {
     let (team, app_id) = target.columns();
     let delete = sqlx::query("DELETE FROM grants WHERE email = $1 AND (team = $2 OR app_id = $3) RETURNING role");

@@ -166,7 +166,7 @@ pub(super) async fn undelete_app(
     Ok((Undeleted { app: app.name, warnings }, resources))
 }
 
-/// Gives the app its name, and other services if a newer app has those that it had.
+/// Returns the app with its name, and with another prefix for its services if a newer app has taken the old one.
 async fn renamed(sql: &mut PgConnection, old: &OwnedApp, name: String) -> Result<App> {
     let mut app = old.app.clone();
     if !name.is_empty() {

@@ -1,4 +1,4 @@
-//! Gives a formation everything that a scheduler needs to start its jobs.
+//! Expands a formation with everything that a scheduler needs to start its jobs.
 
 use std::collections::BTreeMap;
 

@@ -163,7 +163,7 @@ pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Rele
     Ok(true)
 }
 
-/// Gives a release the jobs that it had before a deletion, a restore or a move. No rule is checked.
+/// Scales a release to the counts that it had before a deletion, a restore or a move. No rule is checked.
 pub async fn put_back(
     change: &mut Change,
     app: &App,

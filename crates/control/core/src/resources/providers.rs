@@ -1,4 +1,4 @@
-//! Tells the providers of this cluster from others, and talks to those that have a server of their own.
+//! Distinguishes the providers of this cluster from others, and talks to those that have a server of their own.
 
 use std::time::Duration;
 

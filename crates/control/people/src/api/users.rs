@@ -31,7 +31,7 @@ pub(super) async fn find(sql: &mut PgConnection, email: &str) -> Result<User> {
     Ok(store::user::find(sql, &email).await?.ok_or_else(unknown)?.user)
 }
 
-/// Gives, changes or takes a person's role.
+/// Grants, changes or revokes a person's role.
 pub(super) async fn set_role(api: &ApiState, email: &str, target: Target, role: Option<Role>) -> Result<()> {
     let mut change = api.change().await?;
     let email = find(change.sql(), email).await?.email;

@@ -76,7 +76,7 @@ fn route_copies(routes: &[Route], migration: &DomainMigration, certificate: &Tls
 }
 
 impl Migrator<'_> {
-    /// Gives the new certificate to the routes that remain from an earlier use of the domain. Clients pin the new
+    /// Sets the new certificate on the routes that remain from an earlier use of the domain. Clients pin the new
     /// certificate, so the former one would lock them out.
     pub(super) async fn replace_former_certificates(
         &self,
