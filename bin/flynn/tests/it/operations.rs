@@ -72,7 +72,7 @@ async fn following_outlasts_a_restart_and_an_older_controller_and_fails_with_the
 
     let (output, _) = against(script, &["operation", "follow"]).await;
 
-    output.assert_eq(1, "", "==> Stop\n==> Copy\n==> Undo: Copy\n==> Undo: Stop\nthe disk is full\n");
+    output.assert_eq(1, "", "==> Stop\n==> Copy\n==> Undo: Copy\n==> Undo: Stop\nMove postgres was undone, and the app is as it was before.\nthe disk is full\n");
 }
 
 #[tokio::test]
