@@ -83,6 +83,7 @@ pub struct Postgres {
     server: Mutex<Option<Arc<Server>>>,
     /// From [`Self::sql`].
     pub(crate) admin_sessions: SpareSessions,
+    pub(crate) background_sessions: SpareSessions,
     status_sessions: SpareSessions,
     /// Locked by every operation that changes the server.
     pub(crate) state: tokio::sync::Mutex<ServerState>,
@@ -145,6 +146,7 @@ impl Postgres {
             programs,
             server: Mutex::default(),
             admin_sessions: SpareSessions::default(),
+            background_sessions: SpareSessions::default(),
             status_sessions: SpareSessions::default(),
             state,
             waiters,
@@ -203,7 +205,10 @@ impl Postgres {
 
     /// Connects for work beside the apps. Fails unless clients may write, and stops writing when they must.
     pub(crate) async fn sql_if_writable(&self) -> Result<Sql, PostgresError> {
-        let mut sql = Sql::connect(&self.local_options().options(BACKGROUND_SETTINGS)).await?;
+        let mut sql = match self.background_sessions.take().await {
+            Some(sql) => sql,
+            None => Sql::connect(&self.local_options().options(BACKGROUND_SETTINGS)).await?,
+        };
         if sql.query_text("SHOW transaction_read_only").await?.as_deref() != Some("off") {
             sql.close().await;
             return Err(PostgresError::NotPrimary);

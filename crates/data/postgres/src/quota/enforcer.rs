@@ -157,7 +157,9 @@ impl Enforcer {
         if state.histories.len() > tenants.len() {
             state.histories.retain(|role, _| tenants.iter().any(|tenant| tenant.role == *role));
         }
-        sql.close().await;
+
+        // While anything writes to the disk, passes follow each other closely, and a login costs more than a pass.
+        self.database.background_sessions.put(sql);
         Ok(usages)
     }
 
