@@ -76,7 +76,7 @@ async fn switch(api: &ApiState, attempt: &Attempt, mut notes: Notes, new: Resour
     let message = match own_variables {
         Some(names) => format!(
             "The old copy stays attached as {former_name}. These variables of yours still lead to it: {names}. \
-             Set them anew before you start the app."
+             Change them now, because every job of the app uses them."
         ),
         None => format!(
             "The old copy stays attached. `flynn resource remove {} {former_name}` deletes it.",

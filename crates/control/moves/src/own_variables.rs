@@ -2,8 +2,6 @@
 //!
 //! A move replaces only the variables that the resource provides. Through any other, the app would keep using the old database.
 
-use std::collections::BTreeSet;
-
 use flynn_core::app_data::AppData;
 use flynn_store::{self as store, HasUuid as _, Result};
 use flynn_types::controller::{App, ResourceAttachment};
@@ -23,19 +21,24 @@ pub(crate) async fn names(
     let password = engine.and_then(|engine| attachment.resource.env.get(engine.password_variable));
     let Some(password) = password.filter(|password| !password.is_empty()) else { return Ok(None) };
 
+    // The variables that would outlast a detachment also outlast a move.
     let stored = store::release::current_of(sql, app).await?.unwrap_or_default();
-    let release = AppData::of(sql, app).await?.add_to(stored);
-    let provided = attachment.variables();
-    let of_app = release.env.iter().filter(|(name, value)| provided.get(*name) != Some(value));
-    let of_process_types = release.processes.values().flat_map(|process| &process.env);
+    let release = AppData::of(sql, app).await?.without_resource(&attachment.resource.id).add_to(stored);
 
-    let leading_there = of_app.chain(of_process_types).filter(|(_, value)| value.contains(password.as_str()));
-    let names: BTreeSet<_> = leading_there.map(|(name, _)| name.as_str()).collect();
-    Ok((!names.is_empty()).then(|| Vec::from_iter(names).join(", ")))
+    let mut names = Vec::new();
+    for (name, _) in release.env.iter().filter(|(_, value)| value.contains(password)) {
+        names.push(name.clone());
+    }
+    for (kind, process) in &release.processes {
+        for (name, _) in process.env.iter().filter(|(_, value)| value.contains(password)) {
+            names.push(format!("{name} (of {kind})"));
+        }
+    }
+    Ok((!names.is_empty()).then(|| names.join(", ")))
 }
 
 /// Fails if the move would start the app's jobs with such a variable. A stopped app stays stopped, so its owners can set the
-/// variable anew before anything writes.
+/// variable again first. As in any move, one-off and scheduled jobs keep running.
 pub(crate) async fn check(sql: &mut PgConnection, app: &App, attachment: &ResourceAttachment) -> Result<()> {
     let Some(names) = names(sql, app, attachment).await? else { return Ok(()) };
     let formations = store::formation::of_app(sql, app.uuid()?).await?;
@@ -44,8 +47,8 @@ pub(crate) async fn check(sql: &mut PgConnection, app: &App, attachment: &Resour
     }
 
     let text = format!(
-        "{} would keep using the old database through variables that you have set: {names}. \
-         Scale the app to 0, move the resource, set those variables anew, and then start the app",
+        "{} would keep using the old database through these variables of its own: {names}. \
+         Unset them, or scale the app to 0, move the resource, change them, and then start the app",
         app.name
     );
     Err(ApiError::conflict(text).into())

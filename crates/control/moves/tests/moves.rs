@@ -20,7 +20,7 @@ async fn company() -> Company {
     let release = id_of(&controller.post("/releases", &release).await);
     controller.post("/apps/flynn-databases/deploy", &json!({ "id": release })).await.json::<Value>();
 
-    let env = json!({ "PGPASSWORD": "f00d", "DATABASE_URL": "postgres://a:f00d@server/b" });
+    let env = json!({ "PGUSER": "a", "PGPASSWORD": "f00d", "DATABASE_URL": "postgres://a:f00d@server/b" });
     let database = json!({ "external_id": "/instances/flynn-postgres-17/a:b", "env": env, "apps": ["shop"] });
     controller.get("/providers/postgres").await.json::<Value>();
     controller.put(&format!("/providers/postgres/resources/{DATABASE}"), &database).await.json::<Value>();
@@ -147,10 +147,22 @@ async fn an_app_with_its_own_url_of_the_database_is_moved_only_while_it_is_stopp
     let release = json!({ "id": id_of(&controller.post("/releases", &release).await) });
     controller.put("/apps/shop/release", &release).await.json::<Value>();
 
-    controller.post(MOVE, &json!({})).await.says(409, "variables that you have set: DATABASE_URL, DB_PASS. Scale");
+    controller.post(MOVE, &json!({})).await.says(409, "variables of its own: DATABASE_URL, DB_PASS (of web). Unset");
 
     controller.put(&formation_path(&company), &json!({ "processes": { "web": 0 } })).await.json::<Value>();
     assert_eq!(controller.post(MOVE, &json!({})).await.json::<Operation>().state, OperationState::Running);
+}
+
+#[tokio::test]
+async fn a_url_that_a_script_has_copied_into_a_release_prevents_a_move() {
+    let company = company().await;
+    let controller = &company.controller;
+    let env = json!({ "DATABASE_URL": "postgres://a:f00d@server/b" });
+    let release = json!({ "app_id": company.shop.id, "artifacts": company.release.artifact_ids, "env": env });
+    let release = json!({ "id": id_of(&controller.post("/releases", &release).await) });
+    controller.put("/apps/shop/release", &release).await.json::<Value>();
+
+    controller.post(MOVE, &json!({})).await.says(409, "variables of its own: DATABASE_URL. Unset");
 }
 
 #[tokio::test]

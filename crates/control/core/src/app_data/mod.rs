@@ -9,7 +9,7 @@ mod variables;
 use std::collections::BTreeMap;
 
 use flynn_store as store;
-use flynn_store::attachment::StoredAttachment;
+use flynn_store::attachment::{Link, StoredAttachment};
 use flynn_store::{HasUuid, Result};
 use flynn_types::controller::{App, Release, VolumeMount, VolumeReq};
 use sqlx::PgConnection;
@@ -40,6 +40,15 @@ impl AppData {
 
     pub async fn of(sql: &mut PgConnection, app: &App) -> Result<Self> {
         Ok(Self::of_all(sql, std::slice::from_ref(app)).await?.remove(&app.id).unwrap_or_default())
+    }
+
+    /// Returns the data as it would be if this resource were detached.
+    #[must_use]
+    pub fn without_resource(mut self, id: &str) -> Self {
+        for stored in self.attachments.iter_mut().filter(|stored| stored.attachment.resource.id == id) {
+            stored.link = Link::Detached;
+        }
+        self
     }
 
     pub fn add_to(&self, mut release: Release) -> Release {
