@@ -4,7 +4,7 @@
 //! directory, on a Unix socket, as an unprivileged user; later ones share it. Databases are copies of a template, which
 //! the caller prepares once for each build of the test program. [`DedicatedServer`] is one that a test may break.
 //!
-//! **Invariant:** nothing outlives the test. A supervising shell in its own session waits until the test process exits
+//! **Invariant:** nothing but the cached archives outlives the test. A supervising shell in its own session waits until the test process exits
 //! or is killed, then stops the server and removes the directory.
 
 #![forbid(unsafe_code)]
@@ -157,15 +157,18 @@ fn change_to_account() -> Vec<String> {
 /// unpacking its result.
 fn data_archive() -> PathBuf {
     let programs = programs();
-    let version = programs.parent().and_then(Path::file_name).expect("the programs are in VERSION/bin");
-
-    let dir = ensure_installed(&format!("postgres-{}-data", version.display()), |dir| {
+    let dir = ensure_installed(&format!("postgres-{}-data", major_version()), |dir| {
         let mut initdb = Command::new("sh");
         initdb.args(["-ec", include_str!("initdb.sh"), "initdb"]).arg(&programs).arg(dir).arg(USER);
         initdb.args(change_to_account());
         initdb
     });
     dir.join("data.tar")
+}
+
+fn major_version() -> String {
+    let programs = programs();
+    programs.parent().and_then(Path::file_name).expect("the programs are in VERSION/bin").display().to_string()
 }
 
 /// Creates a directory that only the server's account can access, with the archive of its data.

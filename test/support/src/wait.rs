@@ -46,31 +46,30 @@ impl<T, E: Debug> Observation for Result<T, E> {
 ///
 /// # Panics
 ///
-/// After `limit`, also if a check hangs.
+/// If a check fails after `limit`, or takes that long itself.
 pub async fn until<O: Observation>(what: &str, limit: Duration, mut check: impl AsyncFnMut() -> O) -> O::Value {
     let deadline = Instant::now() + limit;
-    let mut last_seen = String::new();
-
-    while Instant::now() < deadline {
+    loop {
         let checked_at = Instant::now();
-        match tokio::time::timeout_at(deadline, check()).await.map(O::into_result) {
-            Ok(Ok(value)) => return value,
-            Ok(Err(seen)) => last_seen = seen,
-            Err(_) => break,
+        let Ok(observation) = tokio::time::timeout(limit, check()).await else {
+            panic!("waited {limit:?} until {what}; the check itself hangs");
+        };
+        match observation.into_result() {
+            Ok(value) => return value,
+            Err(last_seen) => assert!(checked_at < deadline, "waited {limit:?} until {what}{last_seen}"),
         }
 
         // The checks get a quarter of the time, and leave the rest to the code that they wait for.
         let rest = checked_at.elapsed() * 3;
         tokio::time::sleep(rest.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
-    panic!("waited {limit:?} until {what}{last_seen}");
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(50);
+    const TIMEOUT: Duration = Duration::from_millis(50);
 
     #[tokio::test]
     async fn a_wait_returns_the_first_value() {
@@ -81,12 +80,12 @@ mod tests {
     #[tokio::test]
     #[should_panic(expected = "waited 50ms until the job is up; last seen: \"starting\"")]
     async fn a_timeout_says_what_was_seen() {
-        until("the job is up", LIMIT, async || Err::<(), _>("starting")).await;
+        until("the job is up", TIMEOUT, async || Err::<(), _>("starting")).await;
     }
 
     #[tokio::test]
     #[should_panic(expected = "waited 50ms until the server answers")]
     async fn a_check_that_hangs_times_out() {
-        until("the server answers", LIMIT, std::future::pending::<bool>).await;
+        until("the server answers", TIMEOUT, std::future::pending::<bool>).await;
     }
 }
