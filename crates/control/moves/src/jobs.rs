@@ -11,6 +11,7 @@ use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 use tokio::time::Instant;
 
+use crate::counts::has_jobs;
 use crate::notes::{Notes, Pause};
 
 /// The longest time without progress. The scheduler reports crashes and missing hosts much sooner.
@@ -34,10 +35,6 @@ async fn try_lock_app(change: &mut Change, attempt: &Attempt) -> Result<Option<A
 
 pub(crate) async fn lock_app(change: &mut Change, attempt: &Attempt) -> Result<App> {
     Ok(try_lock_app(change, attempt).await?.ok_or_else(|| ApiError::conflict("the app was deleted"))?)
-}
-
-fn has_jobs(formation: &Formation) -> bool {
-    formation.processes.values().any(|count| *count > 0)
 }
 
 pub(crate) async fn stop(api: &ApiState, attempt: &Attempt, mut notes: Notes) -> Result<()> {

@@ -22,6 +22,7 @@
 
 mod api;
 mod copy;
+mod counts;
 mod jobs;
 mod notes;
 mod own_variables;

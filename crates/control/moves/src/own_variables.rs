@@ -9,6 +9,8 @@ use flynn_types::engine::Engine;
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 
+use crate::counts::has_jobs;
+
 /// Returns the names as a list for a sentence, or `None` if there are none.
 ///
 /// The password is the sign, because every way to reach the database needs it, and no other resource has the same.
@@ -40,11 +42,10 @@ pub(crate) async fn names(
 /// Fails if the move would start the app's jobs with such a variable. A stopped app stays stopped, so its owners can set the
 /// variable again first. As in any move, one-off and scheduled jobs keep running.
 pub(crate) async fn check(sql: &mut PgConnection, app: &App, attachment: &ResourceAttachment) -> Result<()> {
-    let Some(names) = names(sql, app, attachment).await? else { return Ok(()) };
-    let formations = store::formation::of_app(sql, app.uuid()?).await?;
-    if formations.iter().flat_map(|formation| formation.processes.values()).all(|count| *count == 0) {
+    if !store::formation::of_app(sql, app.uuid()?).await?.iter().any(has_jobs) {
         return Ok(());
     }
+    let Some(names) = names(sql, app, attachment).await? else { return Ok(()) };
 
     let text = format!(
         "{} would keep using the old database through these variables of its own: {names}. \
