@@ -27,4 +27,4 @@ cd log
 ls -v | sed -n "/^${first_file##*/}\$/,\$p" |
   TZ=UTC xargs mariadb-binlog --no-defaults --verify-binlog-checksum --skip-gtid-strict-mode --database="$TENANT_DATABASE" \
     --start-position="$offset" --stop-datetime="${TARGET_TIME%.*}" | sql >/dev/null
-mariadb-dump "${connection[@]}" "$TENANT_DATABASE"
+dump-flynn-mysql "${connection[@]}" "$TENANT_DATABASE"

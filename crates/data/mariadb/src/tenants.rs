@@ -99,21 +99,20 @@ impl Tenants for MariaDb {
         Ok(self.enforce_limits().await?)
     }
 
-    /// The image's `my.cnf` has the options, which `flynn mysql dump` needs too.
+    /// `flynn mysql dump` runs the same script of the image.
     async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
         self.require(tenant).await?;
-        let mut command = User::SERVER.command("mariadb-dump");
+        let mut command = User::SERVER.command("dump-flynn-mysql");
         command.arg(self.settings.path_option("socket", SOCKET_FILE));
         command.args(["--skip-ssl", "--user=dumper", &tenant.database]);
         Ok(command)
     }
 
-    /// The image's `mysql` removes definers. The options keep a dump from running programs and reading files.
+    /// The image's script removes what ties a dump to its former tenant, and sends large values in pieces.
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
         self.require(tenant).await?;
-        let mut command = User::TOOLS.command("mysql");
-        command.args(["--sandbox", "--binary-mode", "--local-infile=0", "--skip-ssl", "--skip-print-query-on-error"]);
-        command.args(["-h", &self.settings.local_ip().to_string(), "-u", &tenant.user, "-D", &tenant.database]);
+        let mut command = User::TOOLS.command("load-flynn-mysql");
+        command.args(["--skip-ssl", "-h", &self.settings.local_ip().to_string(), "-u", &tenant.user, &tenant.database]);
         command.env("MYSQL_PWD", password.expose());
         Ok(command)
     }

@@ -1,6 +1,8 @@
 //! Runs peers with the real server.
 
+mod dumps;
 mod failover;
+mod restores;
 mod tenants;
 
 use std::collections::BTreeSet;
@@ -72,6 +74,16 @@ async fn mysql(cluster: &Cluster, tenant: &str, rest: &str) -> Result<String, St
     cluster
         .shell(&format!("MYSQL_HOST=leader.db.discoverd MYSQL_PWD={APP_PASSWORD} mysql -u {tenant} -D {tenant} {rest}"))
         .await
+}
+
+/// Runs SQL that may hold several statements, and returns the rows.
+async fn run_sql(cluster: &Cluster, tenant: &str, sql: &str) -> String {
+    mysql(cluster, tenant, &format!("-N <<'END'\n{sql}\nEND")).await.unwrap()
+}
+
+/// Returns the command line with which `flynn mysql` runs a script of the image.
+fn tool(script: &str, tenant: &str) -> String {
+    format!("TMPDIR=/data MYSQL_PWD={APP_PASSWORD} {script} -h leader.db.discoverd -u {tenant} {tenant}")
 }
 
 /// The entry point of the peers that the other tests start.
