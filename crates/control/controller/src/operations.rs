@@ -12,7 +12,8 @@ use flynn_store::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn task(api: &ApiState) -> Task {
-    let kinds: Vec<Arc<dyn Kind>> = vec![Arc::new(flynn_moves::ResourceMove::new(api))];
+    let kinds: Vec<Arc<dyn Kind>> =
+        vec![Arc::new(flynn_moves::ResourceMove::new(api)), Arc::new(flynn_moves::ResourceRestore::new(api))];
     let runner = Runner::new(api.pool.clone(), kinds, Timing::default(), api.tasks.clone(), api.shutdown.clone());
 
     let pass = Claiming { api: api.clone(), runner, is_bootstrapped: !api.mode.is_cluster() };

@@ -30,7 +30,7 @@ use crate::hosts::{self, Host, host_error};
 use crate::quota::{self, Demand};
 use crate::releases::{self, Granted};
 use crate::state::ApiState;
-use crate::{scheduler, volumes};
+use crate::{operations, scheduler, volumes};
 
 /// A connection to a job on its host.
 pub type Connection = (AttachSender, AttachReceiver);
@@ -83,6 +83,10 @@ pub async fn plan(api: &ApiState, app: &str, mut new: NewJob) -> Result<JobPlan>
     releases::check_job(&new)?;
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
+    // A job with a process type is a build, which uses no database.
+    if !new.meta.contains_key(metadata::TYPE) {
+        operations::check_jobs_not_held(&mut sql, &app.id).await?;
+    }
     let release_id = ReleaseUuid::parse(&new.release_id)?;
     // A database shell runs the database's release in the app that uses it, so any release may be run. Only the app
     // that a release belongs to gets its environment, which holds secrets.

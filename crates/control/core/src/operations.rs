@@ -16,6 +16,14 @@ pub(crate) async fn check_not_held(sql: &mut PgConnection, object_id: &str) -> R
     }
 }
 
+/// Fails while an operation switches the app's database. The error is transient, so a scheduled run waits.
+pub(crate) async fn check_jobs_not_held(sql: &mut PgConnection, app_id: &str) -> Result<()> {
+    let Some(holder) = flynn_operations::holder_of_jobs(sql, parse_uuid(app_id)?).await? else { return Ok(()) };
+    let Operation { id, description, .. } = holder;
+    let text = format!("no job starts while the operation {id} ({description}) switches the app's database");
+    Err(ApiError::unavailable(text).into())
+}
+
 fn busy(holder: &Operation) -> Error {
     let Operation { id, description, state, .. } = holder;
     let mut text = format!("the operation {id} ({description}) is {state}: `flynn operation follow` waits for it");

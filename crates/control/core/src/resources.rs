@@ -12,4 +12,4 @@ pub use providers::{
 };
 pub use provision::{NewResource, check_owners, check_quota, config_of};
 pub(crate) use records::emit;
-pub use records::{attach, detach, record, replace};
+pub use records::{attach, detach, record, record_copy, replace, set_attachments};

@@ -42,32 +42,39 @@ pub(crate) async fn stop(api: &ApiState, attempt: &Attempt, mut notes: Notes) ->
     if notes.pause.is_none() {
         let mut change = api.change().await?;
         let app = lock_app(&mut change, attempt).await?;
-        notes.check_movable(change.sql(), &app).await?;
-
-        let mut before = store::formation::of_app(change.sql(), app.uuid()?).await?;
-        // The current release is scaled even if its counts are zero, because its last jobs may still be stopping.
-        before.retain(|it| has_jobs(it) || (it.release_id == app.release_id && !it.processes.is_empty()));
-        for formation in &before {
-            let release_id = ReleaseUuid::parse(&formation.release_id)?;
-            let release = store::release::get_including_deleted(change.sql(), release_id).await?;
-            let zeros = formation.processes.keys().map(|kind| (kind.clone(), 0)).collect();
-            notes.scale_requests.push(formations::put_back(&mut change, &app, &release, zeros, None).await?);
-        }
-
-        let after = store::formation::of_app(change.sql(), app.uuid()?).await?;
-        notes.pause = Some(Pause { release_id: app.release_id, before, after });
+        notes.check_replaceable(change.sql(), &app).await?;
+        begin_pause(&mut change, &app, &mut notes).await?;
         attempt.save(change.sql(), &notes).await?;
         change.commit().await?;
     }
     wait_until_scaled(api, &notes.scale_requests).await
 }
 
-/// Fails if a job may have run since [`stop`]. The copy would lack what that job has written.
+/// Scales the app to zero, and notes its counts and the requests. The caller saves the notes in the same transaction.
+pub(crate) async fn begin_pause(change: &mut Change, app: &App, notes: &mut Notes) -> Result<()> {
+    let mut before = store::formation::of_app(change.sql(), app.uuid()?).await?;
+    // The current release is scaled even if its counts are zero, because its last jobs may still be stopping.
+    before.retain(|it| has_jobs(it) || (it.release_id == app.release_id && !it.processes.is_empty()));
+
+    notes.scale_requests.clear();
+    for formation in &before {
+        let release_id = ReleaseUuid::parse(&formation.release_id)?;
+        let release = store::release::get_including_deleted(change.sql(), release_id).await?;
+        let zeros = formation.processes.keys().map(|kind| (kind.clone(), 0)).collect();
+        notes.scale_requests.push(formations::put_back(change, app, &release, zeros, None).await?);
+    }
+
+    let after = store::formation::of_app(change.sql(), app.uuid()?).await?;
+    notes.pause = Some(Pause { release_id: app.release_id.clone(), before, after });
+    Ok(())
+}
+
+/// Fails if a job may have run since the pause began. The app would lose sight of what that job has written.
 pub(crate) async fn check_still_stopped(sql: &mut PgConnection, app: &App, notes: &Notes) -> Result<()> {
     let present = store::formation::of_app(sql, app.uuid()?).await?;
     match &notes.pause {
         Some(pause) if present.iter().all(|formation| pause.after.contains(formation)) => Ok(()),
-        _ => Err(ApiError::conflict(format!("{} was scaled during the move", app.name)).into()),
+        _ => Err(ApiError::conflict(format!("{} was scaled during the {}", app.name, notes.verb())).into()),
     }
 }
 
@@ -102,6 +109,7 @@ pub(crate) async fn start_again(api: &ApiState, attempt: &Attempt, mut notes: No
     let Some(app) = try_lock_app(&mut change, attempt).await? else { return Ok(()) };
     if notes.pause.is_some() {
         end_pause(&mut change, &app, &mut notes).await?;
+        notes.holds_jobs = false;
         attempt.save(change.sql(), &notes).await?;
     }
     change.commit().await?;

@@ -1,4 +1,13 @@
-//! Moves a resource to another database server: `flynn resource move`. It is a kind of operation of `flynn-operations`.
+//! Replaces an app's resource by a copy: `flynn resource move` and `flynn resource restore --replace`. They are two kinds of
+//! operation of `flynn-operations`.
+//!
+//! Each attempt to load has a tenant of its own. An interrupted load therefore starts over, and a controller that has lost the
+//! operation without noticing can only write to a tenant that nobody will use.
+//!
+//! The rules refuse to deploy, scale or delete the app meanwhile. A controller of an earlier version does not, so each switch checks
+//! that nothing of that kind has happened.
+//!
+//! # A move
 //!
 //! | Step | Does | Its undo |
 //! |---|---|---|
@@ -9,14 +18,20 @@
 //! The switch is one transaction. It records the resource, exchanges the attachments, creates a release with the app's former
 //! counts, and makes the operation irreversible. A move never switches back, because a job may have written to the copy.
 //!
-//! Each attempt of `copy` has a tenant of its own. An interrupted load therefore starts over, and a controller that has lost the
-//! operation without noticing can only write to a tenant that nobody will use.
+//! # A restore
 //!
-//! The rules refuse to deploy, scale or delete the app meanwhile. A controller of an earlier version does not, so the switch checks
-//! that nothing of that kind has happened.
+//! | Step | Does | Its undo |
+//! |---|---|---|
+//! | `load` | loads the past into a new resource of no app | deletes that resource, unless the app has got it |
+//! | `stop` | as in a move; also holds and stops one-off and scheduled jobs | as in a move, and ends the hold |
+//! | `switch` | exchanges the attachments in one transaction, with a release | stops the app, and exchanges them again |
+//! | `start` | waits until the jobs stay up, and becomes irreversible | |
 //!
-//! **Invariant:** the app gets the copy only if its formations stayed at zero from before the dump until the switch.
-//! **Invariant:** a move never changes or deletes the old resource's data.
+//! A restore does switch back: its copy is older than the app's code, so the app may be unable to run on it.
+//!
+//! **Invariant:** a move gives the app the copy only if its formations stayed at zero from before the dump until the switch.
+//! **Invariant:** a restore switches, in either direction, only after stopping the app's jobs on every host that answers.
+//! **Invariant:** neither operation changes the old resource's data, or deletes a copy that the app has had.
 
 #![forbid(unsafe_code)]
 
@@ -26,7 +41,9 @@ mod counts;
 mod jobs;
 mod notes;
 mod own_variables;
+mod restore;
 mod steps;
 
 pub use api::endpoints;
+pub use restore::ResourceRestore;
 pub use steps::ResourceMove;

@@ -1,4 +1,4 @@
-//! The data of a move. It is a stored format, which the controllers of two versions read during an update.
+//! The data of a move or a restore. It is a stored format, which the controllers of two versions read during an update.
 
 use flynn_core::app_data::attachments;
 use flynn_instances::tenant;
@@ -6,11 +6,12 @@ use flynn_store::{self as store, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, Formation, ResourceAttachment, ScaleRequest};
 use flynn_types::engine::ResourceOptions;
 use flynn_types::error::ApiError;
-use flynn_types::operation::MoveTarget;
+use flynn_types::operation::{MoveTarget, RestorePoint};
 use serde::{Deserialize, Serialize};
 use sqlx::PgConnection;
 
-use crate::own_variables;
+use crate::counts::has_jobs;
+use crate::own_variables::OwnVariables;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,7 +26,18 @@ pub(crate) struct Notes {
     pub(crate) scale_requests: Vec<ScaleRequest>,
     /// The id of the tenant that an attempt has begun to load.
     pub(crate) tenant: Option<String>,
+    /// The operation has become irreversible.
     pub(crate) has_switched: bool,
+
+    /// Only a restore has this, and uses the fields below it.
+    pub(crate) point: Option<RestorePoint>,
+    pub(crate) is_cache: bool,
+    /// Keeps one-off and scheduled jobs from starting. `flynn_operations::holder_of_jobs` reads it.
+    pub(crate) holds_jobs: bool,
+    /// The id of the resource that has the loaded copy.
+    pub(crate) copy_id: Option<String>,
+    /// Set while the app has the copy.
+    pub(crate) trial: Option<Trial>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -39,22 +51,40 @@ pub(crate) struct Pause {
     pub(crate) after: Vec<Formation>,
 }
 
+/// Has what a restore needs to switch back, or to report its success.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Trial {
+    /// The name and the role that the old resource had before the switch.
+    pub(crate) old_name: String,
+    pub(crate) was_main: bool,
+    pub(crate) old_release_id: String,
+    pub(crate) new_release_id: String,
+    pub(crate) messages: Vec<String>,
+}
+
 impl Notes {
+    /// Returns the word for the operation in a message, both as a verb and as a noun.
+    pub(crate) fn verb(&self) -> &'static str {
+        if self.point.is_some() { "restore" } else { "move" }
+    }
+
     pub(crate) fn options(&self) -> ResourceOptions {
+        let point = self.point.clone().unwrap_or_default();
         ResourceOptions {
             dedicated: self.target.dedicated,
             memory_bytes: self.target.memory_bytes,
+            cache: self.is_cache,
             copy_of: Some(self.resource_id.clone()),
+            backup: point.backup,
+            at: point.at,
             ..ResourceOptions::default()
         }
     }
 
-    /// Returns the resource's attachment, or the reason why it cannot be moved now. The caller holds the app's lock.
-    pub(crate) async fn check_movable(&self, sql: &mut PgConnection, app: &App) -> Result<ResourceAttachment> {
-        let attached = attachments::settle(sql, app).await?;
-        let Some(attachment) = attached.into_iter().find(|it| it.resource.id == self.resource_id) else {
-            return Err(ApiError::object_not_found(format!("{} has no resource {}", app.name, self.resource_id)).into());
-        };
+    /// Returns the resource's attachment, or the reason why a copy cannot replace it now. The caller holds the app's lock.
+    pub(crate) async fn check_replaceable(&self, sql: &mut PgConnection, app: &App) -> Result<ResourceAttachment> {
+        let attachment = attachment_of(sql, app, &self.resource_id).await?;
 
         if attachment.resource.apps.len() > 1 {
             return Err(invalid(
@@ -63,12 +93,46 @@ impl Notes {
             ));
         }
         if store::deployment::has_unfinished(sql, app.uuid()?).await? {
-            return Err(
-                ApiError::conflict(format!("{} is being deployed: move the resource afterwards", app.name)).into()
-            );
+            let text = format!("{} is being deployed: {} the resource afterwards", app.name, self.verb());
+            return Err(ApiError::conflict(text).into());
         }
-        tenant::check_loaded(sql, &attachment.resource).await?;
-        own_variables::check(sql, app, &attachment).await?;
+        // A restore does not read the old database.
+        if self.point.is_none() {
+            tenant::check_loaded(sql, &attachment.resource).await?;
+        }
+        self.check_own_variables(sql, app, &attachment).await?;
         Ok(attachment)
     }
+
+    /// Fails if the app's jobs would start with a variable that leads to the old database. A stopped app stays stopped, so its
+    /// owners can set the variable again first.
+    async fn check_own_variables(&self, sql: &mut PgConnection, app: &App, old: &ResourceAttachment) -> Result<()> {
+        if !store::formation::of_app(sql, app.uuid()?).await?.iter().any(has_jobs) {
+            return Ok(());
+        }
+
+        // A restore is an emergency, so it changes the URLs itself.
+        let own = OwnVariables::of(sql, app, old).await?;
+        let names = if self.point.is_some() { own.names_without_urls() } else { own.names() };
+        let Some(names) = names else { return Ok(()) };
+
+        let text = format!(
+            "{} would keep using the old database through these variables of its own: {names}. \
+             Unset them, or scale the app to 0, {} the resource, change them, and then start the app",
+            app.name,
+            self.verb()
+        );
+        Err(ApiError::conflict(text).into())
+    }
+}
+
+/// The caller holds the app's lock.
+pub(crate) async fn attachment_of(sql: &mut PgConnection, app: &App, resource_id: &str) -> Result<ResourceAttachment> {
+    let attached = attachments::settle(sql, app).await?;
+    let found = attached.into_iter().find(|it| it.resource.id == resource_id);
+    Ok(found.ok_or_else(|| ApiError::object_not_found(format!("{} has no resource {resource_id}", app.name)))?)
+}
+
+pub(crate) fn label(attachment: &ResourceAttachment) -> &str {
+    if attachment.name.is_empty() { &attachment.provider_name } else { &attachment.name }
 }

@@ -1,56 +1,80 @@
 //! Finds the variables that people have set themselves and that lead to a resource, such as a URL with added options.
 //!
-//! A move replaces only the variables that the resource provides. Through any other, the app would keep using the old database.
+//! A switch replaces only the variables that the resource provides. Through any other, the app would keep using the old database.
+
+use std::collections::BTreeMap;
 
 use flynn_core::app_data::AppData;
-use flynn_store::{self as store, HasUuid as _, Result};
-use flynn_types::controller::{App, ResourceAttachment};
+use flynn_store::{self as store, Result};
+use flynn_types::controller::{App, Release, ResourceAttachment};
 use flynn_types::engine::Engine;
-use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 
-use crate::counts::has_jobs;
+type Env = BTreeMap<String, String>;
 
-/// Returns the names as a list for a sentence, or `None` if there are none.
-///
-/// The password is the sign, because every way to reach the database needs it, and no other resource has the same.
-pub(crate) async fn names(
-    sql: &mut PgConnection,
-    app: &App,
-    attachment: &ResourceAttachment,
-) -> Result<Option<String>> {
-    let engine = Engine::of_provider(&attachment.provider_name);
-    let password = engine.and_then(|engine| attachment.resource.env.get(engine.password_variable));
-    let Some(password) = password.filter(|password| !password.is_empty()) else { return Ok(None) };
-
-    // The variables that would outlast a detachment also outlast a move.
-    let stored = store::release::current_of(sql, app).await?.unwrap_or_default();
-    let release = AppData::of(sql, app).await?.without_resource(&attachment.resource.id).add_to(stored);
-
-    let mut names = Vec::new();
-    for (name, _) in release.env.iter().filter(|(_, value)| value.contains(password)) {
-        names.push(name.clone());
-    }
-    for (kind, process) in &release.processes {
-        for (name, _) in process.env.iter().filter(|(_, value)| value.contains(password)) {
-            names.push(format!("{name} (of {kind})"));
-        }
-    }
-    Ok((!names.is_empty()).then(|| names.join(", ")))
+/// The app's current release, without the variables that one of its resources provides.
+pub(crate) struct OwnVariables<'a> {
+    pub(crate) release: Release,
+    attachment: &'a ResourceAttachment,
 }
 
-/// Fails if the move would start the app's jobs with such a variable. A stopped app stays stopped, so its owners can set the
-/// variable again first. As in any move, one-off and scheduled jobs keep running.
-pub(crate) async fn check(sql: &mut PgConnection, app: &App, attachment: &ResourceAttachment) -> Result<()> {
-    if !store::formation::of_app(sql, app.uuid()?).await?.iter().any(has_jobs) {
-        return Ok(());
+impl<'a> OwnVariables<'a> {
+    pub(crate) async fn of(sql: &mut PgConnection, app: &App, attachment: &'a ResourceAttachment) -> Result<Self> {
+        // The variables that would outlast a detachment also outlast a switch.
+        let stored = store::release::current_of(sql, app).await?.unwrap_or_default();
+        let release = AppData::of(sql, app).await?.without_resource(&attachment.resource.id).add_to(stored);
+        Ok(Self { release, attachment })
     }
-    let Some(names) = names(sql, app, attachment).await? else { return Ok(()) };
 
-    let text = format!(
-        "{} would keep using the old database through these variables of its own: {names}. \
-         Unset them, or scale the app to 0, move the resource, change them, and then start the app",
-        app.name
-    );
-    Err(ApiError::conflict(text).into())
+    /// Returns the names of those that lead to the resource as a list for a sentence, or `None` if there are none.
+    pub(crate) fn names(&self) -> Option<String> {
+        self.names_with(password_of(self.attachment)?)
+    }
+
+    /// Returns the names of those that contain a password, which every way to reach its database needs.
+    pub(crate) fn names_with(&self, password: &str) -> Option<String> {
+        let mut names = Vec::new();
+        for (name, _) in self.release.env.iter().filter(|(_, value)| value.contains(password)) {
+            names.push(name.clone());
+        }
+        for (kind, process) in &self.release.processes {
+            for (name, _) in process.env.iter().filter(|(_, value)| value.contains(password)) {
+                names.push(format!("{name} (of {kind})"));
+            }
+        }
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Points the URLs of the resource at the copy that has these variables. Their schemes and added options stay.
+    ///
+    /// A lone password stays too, because nothing says which other variables have the host and the user that go with it.
+    pub(crate) fn redirect_urls(&mut self, copy: &Env) {
+        let Some(password) = password_of(self.attachment) else { return };
+
+        for (name, url) in &self.attachment.resource.env {
+            let Some(old) = without_scheme(url).filter(|address| address.contains(password)) else { continue };
+            let Some(new) = copy.get(name).and_then(|url| without_scheme(url)) else { continue };
+
+            let of_processes = self.release.processes.values_mut().flat_map(|process| process.env.values_mut());
+            for value in self.release.env.values_mut().chain(of_processes) {
+                *value = value.replace(old, new);
+            }
+        }
+    }
+
+    /// Like [`Self::names`], without those that [`Self::redirect_urls`] can change.
+    pub(crate) fn names_without_urls(mut self) -> Option<String> {
+        let placeholders = self.attachment.resource.env.keys().map(|name| (name.clone(), "://".to_owned()));
+        self.redirect_urls(&placeholders.collect());
+        self.names()
+    }
+}
+
+fn password_of(attachment: &ResourceAttachment) -> Option<&str> {
+    let engine = Engine::of_provider(&attachment.provider_name)?;
+    attachment.resource.env.get(engine.password_variable).map(String::as_str).filter(|password| !password.is_empty())
+}
+
+fn without_scheme(url: &str) -> Option<&str> {
+    url.split_once("://").map(|(_, address)| address)
 }

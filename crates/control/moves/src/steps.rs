@@ -1,4 +1,4 @@
-//! The order of the steps.
+//! The order of a move's steps.
 
 use async_trait::async_trait;
 use flynn_core::ApiState;

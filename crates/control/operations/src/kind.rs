@@ -115,6 +115,14 @@ impl Attempt {
         let update = update.bind(self.operation_id).bind(self.term);
         check_not_fenced(update.bind(Json(result)).bind(messages).execute(sql).await)
     }
+
+    /// Adds a sentence about something that an undo leaves behind. Fails if another controller has taken over.
+    pub async fn add_message(&self, sql: &mut PgConnection, message: &str) -> Result<(), ApiError> {
+        let update = sqlx::query(
+            "UPDATE operations SET messages = array_append(messages, $3) WHERE operation_id = $1 AND term = $2",
+        );
+        check_not_fenced(update.bind(self.operation_id).bind(self.term).bind(message).execute(sql).await)
+    }
 }
 
 fn check_not_fenced(update: sqlx::Result<PgQueryResult>) -> Result<(), ApiError> {

@@ -70,6 +70,15 @@ pub async fn holder_of(sql: &mut PgConnection, object: Uuid) -> sqlx::Result<Opt
     select.bind(object).fetch_optional(sql).await?.as_ref().map(table::operation).transpose()
 }
 
+/// Returns the unfinished operation that keeps an app's one-off jobs from starting. Its data has `"holds_jobs": true`.
+pub async fn holder_of_jobs(sql: &mut PgConnection, app_id: Uuid) -> sqlx::Result<Option<Operation>> {
+    let select = sqlx::query(
+        "SELECT o.* FROM operation_locks JOIN operations o USING (operation_id)
+         WHERE object_id = $1 AND data->>'holds_jobs' = 'true'",
+    );
+    select.bind(app_id).fetch_optional(sql).await?.as_ref().map(table::operation).transpose()
+}
+
 /// Returns the operations of an app, newest first.
 pub async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> sqlx::Result<Vec<Operation>> {
     let select = sqlx::query("SELECT * FROM operations WHERE app_id = $1 ORDER BY created_at DESC, operation_id");

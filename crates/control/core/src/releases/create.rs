@@ -93,8 +93,13 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
 /// lock of the app, which has no jobs.
 pub async fn renew_stopped(change: &mut Change, app: &App, description: &str) -> Result<Release> {
     let current = store::release::current_of(change.sql(), app).await?.unwrap_or_default();
+    renew_stopped_as(change, app, current, description).await
+}
+
+/// Like [`renew_stopped`], with a copy of another release of the app. No rule is checked.
+pub async fn renew_stopped_as(change: &mut Change, app: &App, base: Release, description: &str) -> Result<Release> {
     // With its own copy of the variables, which a controller of an earlier version needs.
-    let release = AppData::of(change.sql(), app).await?.add_to(current);
+    let release = AppData::of(change.sql(), app).await?.add_to(base);
     let artifacts = release.artifact_ids.iter().map(|id| ArtifactUuid::parse(id)).collect::<Result<Vec<_>>>()?;
 
     let id = ReleaseUuid(Uuid::new_v4());

@@ -92,15 +92,13 @@ pub async fn record(api: &ApiState, provider: &str, id: &str, input: Resource) -
     Ok(stored)
 }
 
-/// Records a copy of a resource, and gives it the name and the role of the original. The caller holds the app's lock.
-///
-/// Returns the copy, and the name under which the original stays attached.
-pub async fn replace(
+/// Records a copy that is to replace a resource, without attaching it. The caller holds the app's lock.
+pub async fn record_copy(
     change: &mut Change,
     app: &App,
     old: &ResourceAttachment,
     mut copy: Resource,
-) -> Result<(Resource, String)> {
+) -> Result<Resource> {
     // Several engines offer `DATABASE_URL`, and the newest attachment has it. The copy must not take it from another engine.
     let attached = attachments::settle(change.sql(), app).await?;
     let offering = attached.iter().rev().find(|it| it.is_main && it.resource.env.contains_key(DATABASE_URL));
@@ -109,12 +107,18 @@ pub async fn replace(
         copy.env.remove(DATABASE_URL);
     }
 
-    let id = Uuid::new_v4();
     let provider = store::resource::get_provider(change.sql(), &old.resource.provider_id).await?;
-    save(change, id, &provider, &copy, &[], "").await?;
+    save(change, Uuid::new_v4(), &provider, &copy, &[], "").await
+}
+
+/// Gives a recorded copy the name and the role of the original. The caller holds the app's lock.
+///
+/// Returns the name under which the original stays attached.
+pub async fn replace(change: &mut Change, app: &App, old: &ResourceAttachment, copy_id: &str) -> Result<String> {
+    let id = store::parse_uuid(copy_id)?;
 
     // The original of an earlier move has this name already.
-    let former_name = format!("OLD_{:.8}", old.resource.id.to_uppercase());
+    let former_name = flynn_types::operation::former_name(&old.resource.id);
     let name = if old.name == former_name { "" } else { &old.name };
     let old_id = store::parse_uuid(&old.resource.id)?;
     attachments::attach(change.sql(), app, old_id, &former_name, false).await?;
@@ -124,7 +128,16 @@ pub async fn replace(
     for resource in [&old.resource, &stored] {
         emit(change, EventType::Resource, resource, std::slice::from_ref(&app.id));
     }
-    Ok((stored, former_name))
+    Ok(former_name)
+}
+
+/// Gives attached resources exactly these names and roles, one after the other. The caller holds the app's lock.
+pub async fn set_attachments(change: &mut Change, app: &App, attachments: &[ResourceAttachment]) -> Result<()> {
+    for attachment in attachments {
+        store::attachment::save(change.sql(), app.uuid()?, attachment).await?;
+        emit(change, EventType::Resource, &attachment.resource, std::slice::from_ref(&app.id));
+    }
+    Ok(())
 }
 
 /// Attaches a resource to an app, or changes its attachment. Without a name, the first resource of a provider becomes the main one.

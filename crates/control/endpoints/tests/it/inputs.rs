@@ -124,6 +124,7 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
         ("post", "/builds/{id}/progress", format!("/builds/{}/progress", fresh()), json!({})),
         ("put", "/apps/{app}/repository", "/apps/shop/repository".into(), json!({ "url": "https://example.com/a" })),
         ("post", "/apps/{app}/resources/{id}/move", format!("/apps/shop/resources/{release}/move"), json!({})),
+        ("post", "/apps/{app}/resources/{id}/restore", format!("/apps/shop/resources/{release}/restore"), json!({})),
         ("post", "/env-files", "/env-files".into(), json!({})),
         (
             "post",

@@ -1,6 +1,8 @@
 //! Moves in a controller without hosts, up to their copy. The tests play the scheduler. The scenario `databases::everyday` has
 //! the copy and the switch.
 
+mod restores;
+
 use flynn_test_controller::{Company, RESOURCE, Response, id_of};
 use flynn_types::controller::{ExpandedFormation, Formation};
 use flynn_types::operation::{Operation, OperationState};
@@ -38,8 +40,12 @@ async fn formation(company: &Company) -> Formation {
 }
 
 async fn wait_until(condition: impl AsyncFn() -> bool) {
-    flynn_test_support::wait::until("the move has come that far", flynn_test_support::timeout::seconds(30), condition)
-        .await;
+    flynn_test_support::wait::until(
+        "the operation has come that far",
+        flynn_test_support::timeout::seconds(30),
+        condition,
+    )
+    .await;
 }
 
 /// Returns a move that waits for the scheduler to stop the app.
