@@ -226,6 +226,11 @@ async function seeTheAppHealthyAgain({ admin }: Story) {
 }
 
 async function backUp({ admin }: Story) {
+  await admin.follow("Apps", APP, "Settings", "Volumes");
+  await admin.button("Add volume").click();
+  await admin.field("Path").fill("/data");
+  await admin.submit();
+
   await admin.follow("Cluster");
   await admin.button("Change schedule").click();
   await admin.field("Schedule").and(admin.page.getByRole("textbox")).fill("0 0 29 2 *");
@@ -234,10 +239,24 @@ async function backUp({ admin }: Story) {
   await admin.submit();
   await admin.check("backups", admin.row("Good"));
 
-  await admin.follow("Apps", APP, "Settings", "Databases");
+  await admin.follow("Apps", APP, "Settings", "Backups");
+  const restoreFiles = admin.page.getByRole("button", { name: /^Restore \/data from/ });
+  await admin.check("copies", restoreFiles);
+  await restoreFiles.click();
+  await admin.submit();
+
   await admin.button("Restore postgres").click();
   await admin.check("restore-database", admin.dialog.getByRole("combobox"));
-  await admin.button("Cancel").click();
+  await admin.dialog.getByRole("checkbox", { name: /Switch the app/ }).check();
+  await admin.waitFor(admin.dialog.getByText(/--replace/));
+  await admin.submit();
+  await admin.button("Done").click();
+
+  await admin.follow("Overview");
+  const restore = admin.page.getByRole("status").filter({ hasText: "Restore postgres" });
+  await restore.filter({ hasText: /Succeeded|Failed/ }).waitFor({ timeout: 180_000 });
+  await admin.check("restored-database", admin.page.getByText(/The old copy stays attached/));
+  await admin.follow("Settings");
 }
 
 async function deleteAndUndelete({ admin }: Story) {

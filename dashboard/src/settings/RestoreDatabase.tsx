@@ -1,16 +1,16 @@
 import { History } from "lucide-react";
 import { useState } from "react";
 
-import { ofApp, useApi } from "../api/client";
+import { api, bodyOf, ofApp, useApi } from "../api/client";
 import { whyNot } from "../api/permissions";
-import type { ResourceAttachment } from "../api/types";
+import type { Operation, ResourceAttachment } from "../api/types";
 import { useApp } from "../app/useApp";
 import { flynnApp, option } from "../text/command";
 import { formatDateTime } from "../text/format";
 import { Action } from "../ui/Action";
-import { SelectField } from "../ui/Choice";
+import { Check, SelectField } from "../ui/Choice";
 import { Field, type FormValues } from "../ui/Form";
-import { addDatabase, databaseName, describeServer, whyNotChange } from "./databases";
+import { addDatabase, databaseName, describeServer, isShared, whyNotChange } from "./databases";
 
 /** The field has the browser's local time. */
 function timeOf(value: FormValues): string | undefined {
@@ -21,14 +21,29 @@ function timeOf(value: FormValues): string | undefined {
 export function RestoreDatabase({ attachment }: { attachment: ResourceAttachment }) {
   const app = useApp();
   const id = attachment.resource.id ?? "";
-  const dedicated = describeServer(attachment).endsWith("dedicated");
+  const isDedicated = describeServer(attachment).endsWith("dedicated");
+
+  async function restore(value: FormValues): Promise<Operation | undefined> {
+    const at = timeOf(value);
+    const body = {
+      dedicated: isDedicated || Boolean(value("dedicated")),
+      ...(at ? { at } : { backup: value("backup") || "latest" }),
+    };
+
+    if (value("replace")) {
+      const params = { path: { app: app.id, id } };
+      return bodyOf(api.POST("/apps/{app}/resources/{id}/restore", { params, body }));
+    }
+    await addDatabase(app, attachment.provider_name, value("name"), { ...body, copy_of: id });
+    return undefined;
+  }
 
   return (
     <Action
       icon={History}
       disabledReason={whyNotChange(app) ?? whyNot(app, "manage")}
       title={`Restore ${databaseName(attachment)}`}
-      description="Flynn makes a copy beside the live database, and restarts the app with the variables of both."
+      description="Flynn loads a copy beside the live database, and then restarts the app. The live database keeps its data."
       submitLabel="Restore a copy"
       command={(value) =>
         flynnApp(
@@ -39,21 +54,41 @@ export function RestoreDatabase({ attachment }: { attachment: ResourceAttachment
           option("--at", timeOf(value)),
           option("--backup", value("backup")),
           option("--as", value("name")),
+          Boolean(value("replace")) && "--replace",
+          Boolean(value("dedicated")) && "--dedicated",
         )
       }
-      run={(value) => {
-        const at = timeOf(value);
-        return addDatabase(app, attachment.provider_name, value("name"), {
-          dedicated,
-          copy_of: id,
-          ...(at ? { at } : { backup: value("backup") || "latest" }),
-        });
-      }}
-      success="Restored a copy."
+      run={restore}
+      success="The cluster has accepted the restore."
+      showResult={(operation) =>
+        operation && <p>The restore has started. The app’s overview shows its progress, and lets you cancel it.</p>
+      }
     >
       <SourceFields id={id} />
-      <Field name="name" label="Name of the copy" defaultValue="RESTORED" />
+      <TargetFields canReplace={!isShared(attachment)} />
+      {!isDedicated && (
+        <Check name="dedicated" label="Use a new, dedicated server" hint="Choose this if the present server is lost." />
+      )}
     </Action>
+  );
+}
+
+function TargetFields({ canReplace }: { canReplace: boolean }) {
+  const [replaces, setReplaces] = useState(false);
+
+  return (
+    <>
+      {canReplace && (
+        <Check
+          name="replace"
+          label="Switch the app to the copy"
+          hint="This stops the app’s one-off jobs. If the app does not start on the copy, Flynn switches back."
+          checked={replaces}
+          onChange={(event) => setReplaces(event.target.checked)}
+        />
+      )}
+      {!replaces && <Field name="name" label="Name of the copy" defaultValue="RESTORED" />}
+    </>
   );
 }
 

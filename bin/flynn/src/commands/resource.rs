@@ -2,6 +2,7 @@
 
 mod copy;
 mod relocate;
+mod restore;
 pub(super) mod usage;
 
 use std::io::IsTerminal as _;
@@ -9,6 +10,7 @@ use std::io::IsTerminal as _;
 use flynn_controller_client::Client;
 use flynn_types::controller::{Resource, ResourceAttachment};
 use flynn_types::engine::{ResourceOptions, TenantId};
+use flynn_types::operation::former_name;
 use flynn_types::resource::{ResourceType, parse_value};
 
 use crate::context::Context;
@@ -21,7 +23,8 @@ pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource add <provider> [--as <name>] [--dedicated] [--memory <size>] [--cache]
        flynn resource clone <resource> [--as <name>] [--dedicated] [--memory <size>]
        flynn resource move <resource> [--dedicated] [--memory <size>]
-       flynn resource restore [--at <time>] [--backup <id>] [--as <name>] [--replace] [<resource>]
+       flynn resource restore [--at <time>] [--backup <id>] [--as <name>] [--replace]
+                              [--dedicated] [--memory <size>] [<resource>]
        flynn resource info <resource> [--json]
        flynn resource limit <resource> <name>=<val>...
        flynn resource attach <resource> [--as <name>]
@@ -44,6 +47,8 @@ server of the newest version, and starts the app there. The old copy stays until
 The cluster finishes a move if you leave; `flynn operation` follows and cancels it.
 
 `restore` makes a copy beside the resource, from the last good backup or as it was at a time.
+With --replace, the cluster then restarts the app on the copy, and switches back if the app does
+not start. If the resource's server is lost, add --dedicated.
 
 Options:
   --at=<time>      such as '10 minutes ago' or 2030-06-30T14:05:00Z; `info` shows the range
@@ -69,7 +74,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["add"] => add(&controller, app, provider, name, &options(arguments)?).await,
         ["clone"] => copy::clone(&controller, app, reference.unwrap_or_default(), name, options(arguments)?).await,
         ["move"] => relocate::run(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
-        ["restore"] => copy::restore(&controller, app, arguments).await,
+        ["restore"] => restore::run(&controller, app, arguments, options(arguments)?).await,
         ["info"] => usage::show(context, reference, arguments.has("--json")).await,
         ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
         ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
@@ -335,7 +340,7 @@ async fn remove(
 
     let Resource { id, apps, .. } = &attachment.resource;
     // The advice of a move to remove its old copy is out of date once people have gone back to that copy.
-    let former_name = copy::former_name(attachment);
+    let former_name = former_name(id);
     if attachment.is_main && reference.is_some_and(|reference| reference.eq_ignore_ascii_case(&former_name)) {
         return Err(Failure::new(format!(
             "{former_name} is the main {provider} resource of {app} again: to delete it all the same, name it by its id {id}"

@@ -97,7 +97,27 @@ async fn the_client_conducts_the_move_for_an_older_controller() {
         "POST /providers/pg/resources",
         "PUT /providers/pg/resources/old/apps/shop",
         "PUT /providers/pg/resources/new/apps/shop",
+        // The stub refuses the release, so the client switches back.
         "POST /releases",
+        "PUT /providers/pg/resources/new/apps/shop",
+        "PUT /providers/pg/resources/old/apps/shop",
     ];
     assert_eq!(changes, expected);
+}
+
+#[tokio::test]
+async fn a_restore_in_a_pipe_prints_only_where_the_old_copy_is() {
+    let attachment = json!({ "resource": { "id": "old" }, "provider_name": "postgres", "is_main": true });
+    let mut succeeded = operation("succeeded", ["done", "done"], "");
+    succeeded["messages"] = json!(["The old copy stays attached."]);
+    let script: &Script<'_> = &[
+        ("GET /apps/shop/attachments", &[json!([attachment])]),
+        ("POST /apps/shop/resources/old/restore", &[operation("running", ["running", "pending"], "")]),
+        ("GET /apps/shop/operations/1", &[succeeded]),
+    ];
+
+    let (output, changes) = against(script, &["resource", "restore", "--replace", "--dedicated", "--memory=2GB"]).await;
+
+    output.assert_eq(0, "", "The old copy stays attached.\n");
+    assert_eq!(changes, ["POST /apps/shop/resources/old/restore"]);
 }

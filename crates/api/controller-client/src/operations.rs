@@ -2,11 +2,19 @@
 
 use flynn_http_client::ClientError;
 use flynn_types::error::ErrorCode;
-use flynn_types::operation::{MoveTarget, Operation};
+use flynn_types::operation::{MoveTarget, Operation, RestorePoint};
 use http::Method;
 
 use crate::Client;
 use crate::commands::app_path;
+
+#[derive(serde::Serialize)]
+struct RestoreRequest<'a> {
+    #[serde(flatten)]
+    point: &'a RestorePoint,
+    #[serde(flatten)]
+    target: MoveTarget,
+}
 
 impl Client {
     /// Returns the app's operations, newest first. Returns `None` for an unknown app, and for an older controller.
@@ -33,6 +41,18 @@ impl Client {
     ) -> Result<Option<Operation>, ClientError> {
         let path = app_path(app, &["resources", resource_id, "move"]);
         if_supported(self.http.send_json(Method::POST, &path, &target).await)
+    }
+
+    /// Starts to switch the app to a copy of a resource's past. Returns `None` for an older controller.
+    pub async fn restore_resource(
+        &self,
+        app: &str,
+        resource_id: &str,
+        point: &RestorePoint,
+        target: MoveTarget,
+    ) -> Result<Option<Operation>, ClientError> {
+        let path = app_path(app, &["resources", resource_id, "restore"]);
+        if_supported(self.http.send_json(Method::POST, &path, &RestoreRequest { point, target }).await)
     }
 }
 

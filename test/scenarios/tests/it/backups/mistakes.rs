@@ -35,6 +35,7 @@ fn a_dropped_table_comes_back_as_it_was_a_moment_before() {
     ));
     let before = note_time(&shop);
     write_numbers(&shop, 151, 160);
+    an_app_that_does_not_start_on_the_copy_is_switched_back(&platform, &shop, 160);
     psql(&shop, "shop", "DROP TABLE orders");
     psql(&shop, "blog", "CREATE TABLE posts AS SELECT 'later'");
     shop.run(&format!("{MYSQL} 'DROP TABLE orders'; flynn redis redis-cli FLUSHALL"));
@@ -104,6 +105,28 @@ fn a_deleted_app_comes_back_with_its_data() {
     platform.cluster.down().unwrap();
 }
 
+/// While the file `.pinned` exists, the app starts only on the database that the file names.
+fn an_app_that_does_not_start_on_the_copy_is_switched_back(platform: &Platform, shop: &Repository<'_>, last_row: u32) {
+    shop.commit(".profile", r#"test ! -e /data/.pinned || grep -qx "$PGDATABASE" /data/.pinned"#);
+    shop.run(
+        "flynn exec web.1 sh -c \"echo $(flynn env get PGDATABASE) >/data/.pinned\"
+        git push -q flynn main; flynn run -d sleep 1000",
+    );
+    let (url, running_jobs) = (shop.run("flynn env get DATABASE_URL"), "flynn ps | grep -c ' up '");
+    wait_for_output(shop, running_jobs, "2");
+
+    assert_contains(
+        &shop.refused("flynn resource restore postgres --replace"),
+        &["shop does not start on the restored copy", "stays attached as RESTORED_", "was undone"],
+    );
+
+    assert_eq!(shop.run("flynn env get DATABASE_URL"), url);
+    assert_rows(shop, "shop", last_row);
+    platform.wait_for_response("shop", "shop", flynn_scenarios::CHANGE_TIMEOUT).unwrap();
+    wait_for_output(shop, running_jobs, "1");
+    shop.run("flynn exec web.1 rm /data/.pinned");
+}
+
 fn a_new_app_keeps_the_name(platform: &Platform, shop: &Repository<'_>) {
     shop.commit("index.html", "new");
     shop.run("flynn delete -y; flynn create shop; git push -q flynn main");
@@ -151,7 +174,7 @@ mod slow {
         psql(&shell, "shop", UNRESTORABLE);
         assert_contains(
             &shell.refused("flynn backup run"),
-            &["is not good (unproven)", "of shop does not restore", "odd"],
+            &["has no good copy of", "of shop (unproven): it does not restore", "odd"],
         );
         platform.cluster.down().unwrap();
     }

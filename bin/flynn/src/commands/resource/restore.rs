@@ -1,0 +1,114 @@
+//! `flynn resource restore`
+
+use flynn_controller_client::Client;
+use flynn_types::backup::LATEST;
+use flynn_types::controller::ResourceAttachment;
+use flynn_types::engine::{ResourceOptions, TenantId};
+use flynn_types::operation::{MoveTarget, Operation, RESULT_RESOURCE, RestorePoint};
+
+use super::copy::{copy_and_switch, refuse_shared};
+use super::{add, attachments, explain, find};
+use crate::commands::operation::{Follower, check_succeeded};
+use crate::failure::Failure;
+use crate::usage::Arguments;
+use crate::{output, times};
+
+/// `server` has the options that the person has typed.
+pub(super) async fn run(
+    controller: &Client,
+    app: &str,
+    arguments: &Arguments,
+    server: ResourceOptions,
+) -> Result<(), Failure> {
+    let mut point = RestorePoint::default();
+    point.at = times::past(arguments, "--at")?;
+    point.backup = arguments.value("--backup").or(point.at.is_none().then_some(LATEST)).map(str::to_owned);
+    let target = MoveTarget { dedicated: server.dedicated, memory_bytes: server.memory_bytes };
+
+    if arguments.has("--replace") && arguments.has("--as") {
+        return Err(Failure::new("with --replace, the copy gets the name of the resource: leave --as out"));
+    }
+    let old = match arguments.value("<resource>") {
+        Some(reference) => find(controller, app, reference).await?,
+        None => only_database(controller, app).await?,
+    };
+
+    if !arguments.has("--replace") {
+        let options = options_of_copy(controller, &old, point, target).await?;
+        let name = arguments.value("--as").unwrap_or_default();
+        let added = add(controller, app, &old.resource.provider_id, name, &options).await;
+        return added.map_err(|failure| if options.dedicated { failure } else { suggest_new_server(failure) });
+    }
+
+    refuse_shared(&old)?;
+    if let Some(operation) = controller.restore_resource(app, &old.resource.id, &point, target).await? {
+        return follow(controller, operation).await;
+    }
+    let options = options_of_copy(controller, &old, point, target).await?;
+    copy_and_switch(controller, app, &old, options, "Restore").await
+}
+
+async fn follow(controller: &Client, operation: Operation) -> Result<(), Failure> {
+    // Scripts know an output without the steps.
+    let has_terminal = output::stderr_is_terminal();
+    if has_terminal {
+        output::message(&format!(
+            "Started operation {}. It continues if you leave; `flynn operation cancel` undoes it.",
+            operation.id
+        ));
+    }
+
+    let ended = Follower::new(controller, operation, has_terminal).wait().await?;
+    check_succeeded(&ended)?;
+    match ended.result.get(RESULT_RESOURCE) {
+        Some(new) => explain(controller, &ended.app, new).await,
+        None => Ok(()),
+    }
+}
+
+async fn options_of_copy(
+    controller: &Client,
+    old: &ResourceAttachment,
+    point: RestorePoint,
+    target: MoveTarget,
+) -> Result<ResourceOptions, Failure> {
+    // The copy of a dedicated database must not crowd a shared server.
+    let instance = TenantId::parse(&old.resource.external_id).map(|id| id.instance);
+    let present = match instance.filter(|name| name.dedicated.is_some()) {
+        Some(name) => ResourceOptions::of_instance(name, &controller.current_release(&name.to_string()).await?),
+        None => ResourceOptions::default(),
+    };
+
+    Ok(ResourceOptions {
+        dedicated: target.dedicated || present.dedicated,
+        memory_bytes: target.memory_bytes.or(present.memory_bytes),
+        copy_of: Some(old.resource.id.clone()),
+        backup: point.backup,
+        at: point.at,
+        ..present
+    })
+}
+
+/// The advice is part of the text, because a hint appears only on a terminal.
+fn suggest_new_server(failure: Failure) -> Failure {
+    match failure {
+        Failure::Message { text, hint } if text.contains("takes no writes") => Failure::Message {
+            text: format!("{text}. To restore into a new server, add --dedicated, and --memory for its size"),
+            hint,
+        },
+        other => other,
+    }
+}
+
+/// Returns the only main resource. A Redis beside a database does not count.
+async fn only_database(controller: &Client, app: &str) -> Result<ResourceAttachment, Failure> {
+    let mut mains = attachments(controller, app).await?;
+    mains.retain(|it| it.is_main);
+    if mains.len() > 1 {
+        mains.retain(|it| it.provider_name != "redis");
+    }
+    mains
+        .pop()
+        .filter(|_| mains.is_empty())
+        .ok_or_else(|| Failure::new("name the resource to restore, such as postgres"))
+}
