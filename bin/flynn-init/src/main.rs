@@ -2,7 +2,7 @@
 //!
 //! One static binary with two modes: as `/.containerinit` without arguments it is the container's first process
 //! ([`init`]); `flynn-init monitor <run directory>` is what the supervisor of a job turns into ([`monitor`]).
-//! `flynn_types::init` defines their protocol.
+//! `flynn_types::init` defines their protocol. `flynn-init pause` freezes jobs for a backup ([`pause`]).
 //!
 //! **Invariant**: monitor and init each have one thread and no async runtime; only a job that has services gets a
 //! second thread in its init ([`services`]).
@@ -13,6 +13,7 @@
 mod init;
 mod log;
 mod monitor;
+mod pause;
 mod services;
 mod sys;
 mod tools;
@@ -27,6 +28,7 @@ fn main() -> ExitCode {
         [] => init::run(),
         [mode, run_dir] if mode == "monitor" => monitor::run(run_dir.as_ref()),
         [mode] if mode == "exec" => finish(mode, init::exec::serve()),
+        [mode, millis, files @ ..] if mode == "pause" => finish(mode, pause::run(millis, files)),
         [mode, path] if mode == "pack" => finish(path, tools::pack(path.as_ref())),
         [mode, path, name] if mode == "unpack" => finish(path, tools::unpack(path.as_ref(), name)),
         [mode, address] if mode == "connect" => finish(address, tools::connect(&address.to_string_lossy())),

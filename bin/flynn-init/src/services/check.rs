@@ -10,6 +10,7 @@ use super::http::{self, Request, Url};
 
 /// Longest time that a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
+const LATE_TIMER_THRESHOLD: Duration = Duration::from_millis(250);
 /// How much of a response is searched, in bytes.
 const MAX_BODY_BYTES: usize = 5120;
 /// How the error begins if the app has responded.
@@ -46,9 +47,13 @@ impl Target {
     }
 
     pub(super) async fn check(&self) -> Result<(), String> {
-        tokio::time::timeout(TIMEOUT, self.try_check())
-            .await
-            .unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())))
+        let started_at = tokio::time::Instant::now();
+        let mut result = tokio::time::timeout(TIMEOUT, self.try_check()).await;
+        // A timer that fires late means that the whole job was paused for a backup, so the app could not answer.
+        if result.is_err() && started_at.elapsed() > TIMEOUT + LATE_TIMER_THRESHOLD {
+            result = tokio::time::timeout(TIMEOUT, self.try_check()).await;
+        }
+        result.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())))
     }
 
     async fn try_check(&self) -> Result<(), String> {

@@ -11,6 +11,7 @@
 //! **Invariant**: `oci` and `cgroup::limits` are pure: they decide a container's permissions and have table tests.
 //! **Invariant**: everything that [`Runtime::start`] creates is found and removed by [`Runtime::destroy`] from the run
 //! directory alone, even if the starting process was killed halfway.
+//! **Invariant**: a paused container is resumed within five seconds, even if the daemon dies.
 //! **Invariant**: unsafe code is in `sys` only.
 //!
 //! # Building a container
@@ -26,6 +27,7 @@ mod destroy;
 mod filter;
 mod mount_namespace;
 mod oci;
+mod pause;
 mod profile;
 mod reconnect;
 mod runtime;
@@ -39,6 +41,7 @@ mod wire;
 
 pub use client::{CallError, Container};
 pub use oci::{DEFAULT_CAPABILITIES, InvalidSpec};
+pub use pause::PauseError;
 pub use reconnect::Reconnect;
 pub use runtime::{Runtime, RuntimeConfig, RuntimeError};
 pub use spec::{ContainerSpec, Limits, Mount};

@@ -64,6 +64,8 @@ pub(crate) struct Inner {
     pub(crate) empty_namespace: Option<EmptyNamespace>,
     /// The previous CPU time of each run directory's container, for computing percentages.
     pub(crate) cpu_samples: Mutex<HashMap<PathBuf, (u64, Instant)>>,
+    /// The earliest start of the next pause. Locked during a pause.
+    pub(crate) next_pause: Mutex<Instant>,
 }
 
 impl Runtime {
@@ -82,7 +84,10 @@ impl Runtime {
         let empty_namespace = EmptyNamespace::create()
             .inspect_err(|err| warn!(%err, "cannot make an empty mount namespace: many jobs will start slowly"))
             .ok();
-        Ok(Self { inner: Arc::new(Inner { config, cgroups, empty_namespace, cpu_samples: Mutex::default() }) })
+        let next_pause = Mutex::new(Instant::now());
+        Ok(Self {
+            inner: Arc::new(Inner { config, cgroups, empty_namespace, cpu_samples: Mutex::default(), next_pause }),
+        })
     }
 
     /// Creates the partitions' cgroups and sets their CPU shares. Idempotent.

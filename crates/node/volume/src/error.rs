@@ -57,6 +57,7 @@ impl VolumeError {
             Self::Exists { .. } => ErrorCode::ObjectExists,
             Self::InvalidId { .. } | Self::NotASnapshot { .. } => ErrorCode::Validation,
             Self::Busy { .. } | Self::HasSnapshots { .. } | Self::Failed { .. } => ErrorCode::Conflict,
+            Self::Stream(StreamError::Inexact(_)) => ErrorCode::Conflict,
             Self::Stream(err) if err.is_senders_fault() => ErrorCode::Validation,
             _ => ErrorCode::Unknown,
         }
@@ -85,6 +86,8 @@ pub enum StreamError {
     HasSnapshots,
     #[error("snapshot {name} is here already")]
     Duplicate { name: String },
+    #[error("cannot copy the files as they were at one moment: {0}")]
+    Inexact(String),
     #[error("snapshot stream: {action} {}", path.display())]
     Io {
         action: &'static str,

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `lock` | held by the manager: one per directory |
 //! | `dir/{data,snap}/<id>/{info.json,tree}` | volumes and snapshots of the `dir` provider |
+//! | `dir/tmp/` | unfinished volumes, and the files that a backup has copied aside; emptied at startup |
 //! | `zfs/mnt/data/<id>` | mount points of the `zfs` provider |
 //! | `layers/<id>.{squashfs,json}`, `layers/mnt/<id>` | layers, and where they are mounted |
 //! | `layers/partial/` | incomplete downloads |
@@ -40,7 +41,8 @@ pub use error::{LayerError, RootfsError, StreamError, VerifyError, VolumeError};
 pub use gc::{GcPolicy, GcReport};
 pub use layer::LayerGuard;
 pub use layer::source::{FileSource, LayerBody, LayerSource};
-pub use manager::{VolumeManager, VolumeStatus};
+pub use manager::{Exactness, VolumeManager, VolumeStatus};
 pub use provider::{DEFAULT_PROVIDER, ProviderError, ProviderKind};
 pub use record::{SnapshotOf, StoreFailure, VolumeRecord, VolumeStore};
 pub use rootfs::{IdMapping, Rootfs, RootfsOptions};
+pub use stream::capture::VolumeUsers;

@@ -4,6 +4,7 @@
 //! container there. The monitors live in `/<root>/.monitors`, outside of the daemon's cgroup, so that neither its
 //! limits nor systemd's stopping of the daemon's cgroup reaches them.
 
+mod freezer;
 mod hierarchy;
 mod limits;
 mod usage;
@@ -17,6 +18,7 @@ use rustix::process::{Pid, Signal};
 use crate::bundle::{CgroupWrite, DeviceProgram};
 use crate::oci::{CgroupMount, DeviceRule};
 use crate::spec::Limits;
+pub(crate) use freezer::Freezer;
 use hierarchy::Hierarchies;
 pub(crate) use limits::cpu_weight;
 pub(crate) use usage::Usage;
@@ -144,6 +146,23 @@ impl Cgroups {
                 kill_tree(&directory);
             }
         }
+    }
+
+    /// Returns `None` if the cgroup is gone, or the host has no freezer.
+    pub(crate) fn freezer(&self, cgroup: &str) -> Option<Freezer> {
+        Freezer::find(&self.hierarchies, cgroup)
+    }
+
+    /// Returns the processes of a cgroup and its descendants.
+    pub(crate) fn processes(&self, cgroup: &str) -> Vec<u32> {
+        let mut pids = Vec::new();
+        let mut pending = Vec::from_iter(self.hierarchies.directory("memory", cgroup));
+        while let Some(directory) = pending.pop() {
+            let listed = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+            pids.extend(listed.lines().filter_map(|line| line.parse::<u32>().ok()));
+            pending.extend(subdirectories(&directory).map(|child| directory.join(child)));
+        }
+        pids
     }
 
     /// Removes an empty cgroup and those below it, in all hierarchies.

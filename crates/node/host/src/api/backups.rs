@@ -2,20 +2,26 @@
 
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use flynn_http::Failure;
 use flynn_types::error::ApiError;
-use flynn_volume::VolumeManager;
+use flynn_volume::{Exactness, VolumeManager};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use serde::Deserialize;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio_util::io::{ReaderStream, StreamReader, SyncIoBridge};
 
 use super::error::failure;
 use crate::host::Host;
+use crate::jobs::JobsOfVolume;
 
 const BUFFER_BYTES: usize = 256 << 10;
+/// How long the response's status waits for the first byte of a volume. Clients give up after 30 s.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Node = State<Arc<Host>>;
 
@@ -23,18 +29,38 @@ fn reader_of(body: Body) -> impl Read + Send {
     SyncIoBridge::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other).fuse()))
 }
 
-pub(super) async fn export_volume(State(host): Node, Path(id): Path<String>) -> Result<Body, Failure> {
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ExportQuery {
+    exact: bool,
+}
+
+pub(super) async fn export_volume(
+    State(host): Node,
+    Path(id): Path<String>,
+    Query(query): Query<ExportQuery>,
+) -> Result<Body, Failure> {
     let volumes = host.runner().volumes.clone();
     volumes.check(&id).map_err(failure)?;
+    let users = JobsOfVolume::new(host.runner(), &id);
+    let exactness = if query.exact { Exactness::Required } else { Exactness::Preferred };
 
     // The task outlives the request, so that it removes its snapshot.
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let sending = tokio::spawn(async move {
-        let sent = volumes.export(&id, SyncIoBridge::new(writer)).await;
+        let sent = volumes.export(&id, users, exactness, SyncIoBridge::new(writer)).await;
         sent.inspect_err(|err| {
             tracing::warn!(volume_id = id, err = err as &dyn std::error::Error, "cannot back up a volume")
         })
     });
+
+    // A stream that breaks cannot say why, so an early failure becomes the response.
+    let mut reader = BufReader::new(reader);
+    if query.exact && matches!(tokio::time::timeout(FIRST_BYTE_TIMEOUT, reader.fill_buf()).await, Ok(Ok([]))) {
+        sending.await.map_err(|err| ApiError::internal(err.to_string()))?.map_err(failure)?;
+        return Ok(Body::empty());
+    }
+
     let end = sending.map(|sent| sent?.map(|()| Bytes::new()).map_err(io::Error::other));
     Ok(Body::from_stream(ReaderStream::with_capacity(reader, BUFFER_BYTES).chain(end.into_stream())))
 }
@@ -52,7 +78,10 @@ async fn on_disk<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let volumes = host.runner().volumes.clone();
     let done = flynn_tasks::blocking(move || work(volumes)).await.flatten();
-    Ok(done.map_err(|err| ApiError::conflict(format!("cannot use the file of the backup: {err}")))?)
+    match done {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Err(ApiError::object_not_found("no such backup").into()),
+        done => Ok(done.map_err(|err| ApiError::conflict(format!("cannot use the file of the backup: {err}")))?),
+    }
 }
 
 pub(super) async fn room(State(host): Node) -> Result<Json<u64>, Failure> {

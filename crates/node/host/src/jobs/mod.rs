@@ -4,6 +4,7 @@ mod cleanup;
 mod container_spec;
 mod gate;
 mod maintenance;
+mod pause;
 pub(crate) mod prepare;
 mod queue;
 mod registry;
@@ -14,6 +15,7 @@ mod table;
 
 pub(crate) use gate::{AttachGate, AttachGuard};
 pub(crate) use maintenance::{delete_expired, watch_memory};
+pub(crate) use pause::JobsOfVolume;
 pub(crate) use queue::StartQueue;
 pub(crate) use registry::{JobRegistry, RecordError};
 pub use runner::NetworkSlot;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_types::error::with_causes;
-use flynn_types::host::{ActiveJob, Job, JobEvent, JobIdentity};
+use flynn_types::host::{ActiveJob, Job, JobEvent, JobIdentity, JobStatus};
 use flynn_types::id::JobId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast;
@@ -201,6 +201,11 @@ impl JobRegistry {
         self.table().user_of_volume(volume).cloned()
     }
 
+    /// All listed jobs that have or had a volume.
+    pub(crate) fn jobs_of_volume(&self, volume: &str) -> Vec<(JobId, JobStatus)> {
+        self.table().jobs_of_volume(volume)
+    }
+
     pub(crate) fn active_count(&self) -> usize {
         self.table().active_count()
     }
@@ -247,7 +252,7 @@ mod tests {
         let job = |ended: bool| {
             let mut job = ActiveJob { created_at: old.into(), ..ActiveJob::default() };
             if ended {
-                job.status = flynn_types::host::JobStatus::Done;
+                job.status = JobStatus::Done;
                 job.ended_at = old.into();
             }
             job

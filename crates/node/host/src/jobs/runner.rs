@@ -168,6 +168,10 @@ impl Runner {
             let Some(job) = runner.registry.get(&id) else { return };
             let handle = JobHandle { log: runner.follow_log(&id, &job, &container), container };
             runner.handles.insert(&id, handle.clone());
+            // The previous daemon may have been killed during a pause, together with the process that ends the pause.
+            if !job.job.config.volumes.is_empty() {
+                runner.end_pause(&id).await;
+            }
             let needs_resume = *handle.container.state().borrow() == InitState::Initial;
             if needs_resume {
                 if let Err(reason) = runner.resume(&id, &handle).await {

@@ -67,6 +67,8 @@ impl Runner {
             self.registry.get(id).and_then(|job| job.job.config.stop_timeout).map_or(STOP_TIMEOUT, |requested| {
                 requested.clamp(*STOP_TIMEOUT_RANGE.start(), *STOP_TIMEOUT_RANGE.end())
             });
+        // A pause must not use up the time that the job has for its shutdown.
+        self.end_pause(id).await;
         let mut exit = handle.container.exit();
         let ended = async {
             // Init may have exited meanwhile. The job's task records the exit.

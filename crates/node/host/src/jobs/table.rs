@@ -105,6 +105,12 @@ impl JobTable {
         self.jobs.iter().find(|(_, job)| job.status.is_active() && uses(job)).map(|(id, _)| id)
     }
 
+    /// All listed jobs that have or had a volume.
+    pub(crate) fn jobs_of_volume(&self, volume: &str) -> Vec<(JobId, JobStatus)> {
+        let uses = |job: &ActiveJob| job.job.config.volumes.iter().any(|binding| binding.volume == volume);
+        self.jobs.iter().filter(|(_, job)| uses(job)).map(|(id, job)| (id.clone(), job.status)).collect()
+    }
+
     /// Whether an active job has the volume for itself. A one-off job that shares the volume must not block a restart.
     fn has_owner(&self, volume: &str) -> bool {
         let owners = self.jobs.values().filter(|job| job.status.is_active() && job.job.meta(SHARES_VOLUMES).is_empty());

@@ -34,18 +34,22 @@ impl Fixture {
         Self { dir, cgroups: Cgroups::new(), layer }
     }
 
-    pub(crate) async fn host(&self) -> TestHost {
+    pub(crate) fn runtime_config(&self) -> RuntimeConfig {
         // This test is in `<target>/<profile>/deps`.
         let test = std::env::current_exe().unwrap();
         let profile = test.ancestors().nth(2).unwrap();
         let target = test.ancestors().nth(3).unwrap();
         let init = target.join("programs/flynn-init");
         assert!(init.exists(), "run this test by script/check or script/test");
-        let runtime = RuntimeConfig {
+        RuntimeConfig {
             supervisor: vec![profile.join("examples/supervise_jobs").to_str().unwrap().to_owned()],
             cgroup_root: self.cgroups.0.clone(),
             ..RuntimeConfig::new(init)
-        };
+        }
+    }
+
+    pub(crate) async fn host(&self) -> TestHost {
+        let runtime = self.runtime_config();
         let partitions = ["system", "background", "user"].map(|name| (name.to_owned(), 1024));
         Runtime::new(runtime.clone()).unwrap().ensure_partitions(&partitions).unwrap();
         TestHost::start_with(&self.dir, Options { runtime: Some(runtime), ..Options::default() }).await

@@ -1,6 +1,7 @@
 //! The host's API over real sockets, with real directories, volumes and mounts.
 
 mod attach;
+mod backups;
 mod containers;
 mod input;
 mod jobs;

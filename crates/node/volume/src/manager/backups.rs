@@ -6,21 +6,46 @@ use std::path::{Path, PathBuf};
 
 use flynn_durable::AtomicFile;
 use flynn_types::id::is_path_safe;
+use rustix::process::{Resource, getrlimit};
+use tracing::warn;
 
 use super::VolumeManager;
 use crate::error::VolumeError;
 use crate::provider::ProviderKind;
+use crate::stream::capture::{Capture, VolumeUsers};
 use crate::stream::receive::Receiver;
-use crate::stream::send::send_live;
+use crate::stream::set_aside::Storage;
 
 /// Backups take at most a tenth of the disk, and leave a tenth of it free.
 const DISK_SHARE: u64 = 10;
+const MAX_DESCRIPTORS: usize = 100_000;
+
+/// Says whether an export fails if it cannot send the files as they were at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exactness {
+    Required,
+    /// Files that cannot be sent as they were are sent as they are when their turn comes.
+    Preferred,
+}
+
+/// Returns how many files all backups together may keep open. The daemon needs most descriptors for other work.
+pub(super) fn descriptor_limit() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit / 4).ok());
+    limit.map_or(MAX_DESCRIPTORS, |limit| limit.min(MAX_DESCRIPTORS))
+}
 
 impl VolumeManager {
-    /// Writes a volume's files, from a snapshot if that costs no copy.
-    pub async fn export(&self, id: &str, mut output: impl Write + Send + 'static) -> Result<(), VolumeError> {
-        let provider = self.inner.provider(&self.inner.usable(id)?.record.provider)?;
-        let snapshot = match provider.kind() {
+    /// Writes a volume's files as they were at one moment: from a snapshot on ZFS, and otherwise with a short pause of
+    /// the volume's `users`.
+    pub async fn export(
+        &self,
+        id: &str,
+        users: impl VolumeUsers + Send + 'static,
+        exactness: Exactness,
+        mut output: impl Write + Send + 'static,
+    ) -> Result<(), VolumeError> {
+        let kind = self.inner.provider(&self.inner.usable(id)?.record.provider)?.kind();
+        let snapshot = match kind {
             ProviderKind::Zfs { .. } => Some(self.snapshot(id).await?.id),
             ProviderKind::Dir { .. } => None,
         };
@@ -28,7 +53,20 @@ impl VolumeManager {
         let (this, source) = (self.clone(), snapshot.clone().unwrap_or_else(|| id.to_owned()));
         let sent = flynn_tasks::blocking(move || {
             let _lock = this.inner.lock_shared(&source, "it is being backed up")?;
-            Ok(send_live(&this.mount_path(&source)?, &mut output)?)
+            let root = this.mount_path(&source)?;
+            let ProviderKind::Dir { path } = kind else {
+                return Ok(Capture::live(&root)?.send(Exactness::Preferred, &mut output)?);
+            };
+
+            let storage = Storage { temp_dir: path.join("tmp"), descriptors: this.inner.backup_descriptors.clone() };
+            let capture = match Capture::exact(&root, &users, &storage) {
+                Err(err) if exactness == Exactness::Preferred => {
+                    warn!(volume = %source, error = %err, "backing up the live files of a volume");
+                    Capture::live(&root)?
+                }
+                capture => capture?,
+            };
+            Ok(capture.send(exactness, &mut output)?)
         });
         let sent = sent.await.map_err(|_| VolumeError::Stopped)?;
 

@@ -19,6 +19,7 @@ use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 
+pub use self::backups::Exactness;
 use self::locks::LockState;
 use crate::config::VolumeConfig;
 use crate::error::VolumeError;
@@ -67,6 +68,8 @@ struct Inner {
     events: broadcast::Sender<VolumeEvent>,
     operations: Arc<Semaphore>,
     transfers: Arc<Semaphore>,
+    /// One permit for each file that backups may keep open.
+    backup_descriptors: Arc<Semaphore>,
     // The directory's lock. Declared last, so that it is dropped last.
     lock: Mutex<Option<File>>,
 }

@@ -51,6 +51,7 @@ impl Inner {
             events,
             operations: Arc::new(Semaphore::new(MAX_OPERATIONS)),
             transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),
+            backup_descriptors: Arc::new(Semaphore::new(super::backups::descriptor_limit())),
             lock: Mutex::new(Some(lock_file)),
         };
         this.restore(records)?;

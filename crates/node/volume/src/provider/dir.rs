@@ -39,7 +39,7 @@ impl DirProvider {
         if fresh && !marker.exists() {
             mount::write_atomically(&marker, b"{\"format\":1}\n").map_err(ProviderError::path("write", &marker))?;
         }
-        // Remove partly created and partly removed volumes.
+        // Remove partly created and partly removed volumes, and the files that a backup had copied aside.
         let tmp = root.join("tmp");
         for entry in fs::read_dir(&tmp).map_err(ProviderError::path("read", &tmp))?.flatten() {
             if let Err(err) = fs::remove_dir_all(entry.path()) {

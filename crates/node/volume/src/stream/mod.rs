@@ -4,11 +4,14 @@
 //! everything before. It preserves owners, modes, times, extended attributes (ACLs, capabilities), links of both kinds,
 //! devices, holes. An incremental stream holds only the changes, and only the changed blocks of files.
 
+pub(crate) mod capture;
 mod codec;
 pub(crate) mod copy;
+mod open_files;
 pub(crate) mod receive;
 mod scan;
 pub(crate) mod send;
+pub(crate) mod set_aside;
 mod write;
 
 pub(crate) use codec::Header;

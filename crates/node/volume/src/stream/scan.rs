@@ -1,18 +1,51 @@
 //! Lists a tree's entries and the data ranges of its files. A job that modifies its volume meanwhile cannot redirect
 //! the scan outside it: every path is opened beneath the root, without following symbolic links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
-use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, major, minor, openat2};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, major, minor, openat2, statat};
 use rustix::io::Errno;
 
 use super::codec::{Entry, Kind};
 use crate::error::StreamError;
+
+/// The part of a file's status that shows whether the file has changed. Times are nanoseconds since the epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    pub(super) device: u64,
+    pub(super) inode: u64,
+    pub(super) size_bytes: u64,
+    pub(super) links: u128,
+    pub(super) mtime: i128,
+    /// Unlike `mtime`, a job cannot set it.
+    pub(super) ctime: i128,
+}
+
+impl Stamp {
+    pub(super) fn of(stat: &Stat) -> Self {
+        Self {
+            device: stat.st_dev,
+            inode: stat.st_ino,
+            size_bytes: u64::try_from(stat.st_size).unwrap_or(0),
+            links: stat.st_nlink.into(),
+            mtime: i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec),
+            ctime: i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec),
+        }
+    }
+}
+
+/// Entries with their stamps, sorted by path.
+pub(super) type Listing = Vec<(Entry, Stamp)>;
+
+/// Entries of an earlier listing by path. They are reused if their stamps are still the same.
+pub(super) type EntryCache<'a> = HashMap<&'a [u8], &'a (Entry, Stamp)>;
 
 /// An opened tree.
 pub(super) struct Tree {
@@ -42,36 +75,68 @@ impl Tree {
     /// Returns all entries sorted by path, so directories precede their contents. Skips files that are deleted
     /// meanwhile. A file with several names appears once as a file, then as hard links to it.
     pub(super) fn scan(&self) -> Result<Vec<Entry>, StreamError> {
-        let mut entries = Vec::new();
+        Ok(self.list(&EntryCache::new(), None)?.into_iter().map(|(entry, _)| entry).collect())
+    }
+
+    /// Like [`Self::scan`], with stamps. Fails at the deadline.
+    pub(super) fn list(&self, cache: &EntryCache<'_>, deadline: Option<Instant>) -> Result<Listing, StreamError> {
+        let mut entries = Listing::new();
         let mut pending = vec![Vec::new()];
         let mut names: BTreeMap<(u64, u64), Vec<u8>> = BTreeMap::new();
         let mut linked = Vec::new();
         while let Some(path) = pending.pop() {
-            let Some((mut entry, stat)) = self.entry(&path)? else { continue };
+            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                return Err(StreamError::Inexact("the files are too many to be listed during a pause".to_owned()));
+            }
+            let found = match cache.get(path.as_slice()) {
+                Some(&cached) if self.stamp(&path) == Some(cached.1) => Some(cached.clone()),
+                _ => self.entry(&path)?,
+            };
+            let Some((mut entry, stamp)) = found else { continue };
+
             if entry.kind == Kind::Dir {
                 pending.extend(self.children(&path)?);
-            } else if stat.st_nlink > 1 {
-                linked.push(((stat.st_dev, stat.st_ino), entries.len()));
+            } else if stamp.links > 1 {
+                linked.push(((stamp.device, stamp.inode), entries.len()));
                 // The first in order of paths is the file itself.
-                let first = names.entry((stat.st_dev, stat.st_ino)).or_insert_with(|| path.clone());
+                let first = names.entry((stamp.device, stamp.inode)).or_insert_with(|| path.clone());
                 if path < *first {
                     first.clone_from(&path);
                 }
             }
             entry.path = path;
-            entries.push(entry);
+            entries.push((entry, stamp));
         }
         for (inode, index) in linked {
-            let entry: &mut Entry = &mut entries[index];
+            let (entry, _) = &mut entries[index];
             if names[&inode] != entry.path {
                 entry.kind = Kind::HardLink { to: names[&inode].clone() };
             }
         }
-        entries.sort_by(|a, b| a.path.cmp(&b.path));
+        entries.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path));
         Ok(entries)
     }
 
-    fn entry(&self, path: &[u8]) -> Result<Option<(Entry, Stat)>, StreamError> {
+    /// Returns a stamp with a single system call. The path may lead through a symbolic link, so the stamp is only good
+    /// for a comparison with an earlier one.
+    pub(super) fn stamp(&self, path: &[u8]) -> Option<Stamp> {
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH | AtFlags::NO_AUTOMOUNT;
+        statat(self.fd(), OsStr::from_bytes(path), flags).ok().map(|stat| Stamp::of(&stat))
+    }
+
+    /// Opens a regular file for reading. Looks first, because the job may have put a pipe or a device in its place.
+    pub(super) fn open_if_still_a_file(&self, path: &[u8]) -> io::Result<Option<File>> {
+        let handle = match self.open_at(path, OFlags::PATH | OFlags::NOFOLLOW) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
+            handle => File::from(handle?),
+        };
+        if !handle.metadata()?.is_file() {
+            return Ok(None);
+        }
+        File::open(format!("/proc/self/fd/{}", handle.as_raw_fd())).map(Some)
+    }
+
+    fn entry(&self, path: &[u8]) -> Result<Option<(Entry, Stamp)>, StreamError> {
         let read = || {
             let fd = self.open_at(path, OFlags::PATH | OFlags::NOFOLLOW)?;
             let stat = fstat(&fd)?;
@@ -102,11 +167,11 @@ impl Tree {
                 nanos: u32::try_from(stat.st_mtime_nsec).unwrap_or(0),
                 xattrs: xattrs(&fd)?,
             };
-            Ok((entry, stat))
+            Ok((entry, Stamp::of(&stat)))
         };
         match read() {
             Ok(found) => Ok(Some(found)),
-            Err(Errno::NOENT) if !path.is_empty() => Ok(None),
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) if !path.is_empty() => Ok(None),
             Err(err) => Err(StreamError::io("read", self.full_path(path))(err.into())),
         }
     }
@@ -115,7 +180,7 @@ impl Tree {
         let read = || {
             let mut children = Vec::new();
             let dir = match self.open_at(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
-                Err(Errno::NOENT | Errno::NOTDIR) => return Ok(children), // deleted meanwhile
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(children), // deleted meanwhile
                 dir => dir?,
             };
             for entry in Dir::new(dir)? {

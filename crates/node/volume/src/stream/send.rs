@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use rustix::fs::OFlags;
-use rustix::io::Errno;
 
 use super::codec::{BLOCK_BYTES, Encoder, Entry, Header, Item, Kind};
 use super::scan::{Tree, data_ranges};
@@ -36,58 +35,7 @@ pub(crate) fn send(
     sender.encoder.finish().map_err(write_error)
 }
 
-/// Streams a tree that a job may be changing. Each file has the size that it has when its turn comes.
-pub(crate) fn send_live(root: &Path, out: &mut dyn Write) -> Result<(), StreamError> {
-    let tree = Tree::open(root)?;
-    let header = Header { name: "backup".to_owned(), base: None };
-    let mut encoder = Encoder::new(BufWriter::with_capacity(2 * BLOCK_BYTES, out), &header).map_err(write_error)?;
-
-    let (mut vanished, mut buffer) = (BTreeSet::new(), vec![0; BLOCK_BYTES]);
-    for mut entry in tree.scan()? {
-        if matches!(&entry.kind, Kind::HardLink { to } if vanished.contains(to)) {
-            entry.kind = Kind::File { size_bytes: 0, patch: false };
-        }
-        if !matches!(entry.kind, Kind::File { .. }) {
-            encoder.item(&Item::Entry(entry)).map_err(write_error)?;
-            continue;
-        }
-
-        let path = tree.full_path(&entry.path);
-        let Some((file, size_bytes)) =
-            open_if_still_a_file(&tree, &entry.path).map_err(StreamError::io("open", &path))?
-        else {
-            vanished.insert(entry.path);
-            continue;
-        };
-        entry.kind = Kind::File { size_bytes, patch: false };
-        encoder.item(&Item::Entry(entry)).map_err(write_error)?;
-
-        let ranges = data_ranges(file.as_fd(), size_bytes).map_err(StreamError::io("read", &path))?;
-        for (offset, len) in ranges.into_iter().flat_map(|(start, end)| blocks(start, end)) {
-            match file.read_exact_at(&mut buffer[..len], offset) {
-                Err(err) if err.kind() == std::io::ErrorKind::UnexpectedEof => break, // truncated meanwhile
-                read => read.map_err(StreamError::io("read", &path))?,
-            }
-            encoder.data(offset, &buffer[..len]).map_err(write_error)?;
-        }
-    }
-    encoder.finish().map_err(write_error)
-}
-
-/// Looks before it opens, because the job may have put a pipe or a device in the file's place.
-fn open_if_still_a_file(tree: &Tree, path: &[u8]) -> std::io::Result<Option<(File, u64)>> {
-    let handle = match tree.open_at(path, OFlags::PATH | OFlags::NOFOLLOW) {
-        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
-        handle => File::from(handle?),
-    };
-    let metadata = handle.metadata()?;
-    if !metadata.is_file() {
-        return Ok(None);
-    }
-    Ok(Some((File::open(format!("/proc/self/fd/{}", handle.as_raw_fd()))?, metadata.len())))
-}
-
-fn write_error(err: std::io::Error) -> StreamError {
+pub(super) fn write_error(err: std::io::Error) -> StreamError {
     StreamError::io("write to", "the receiver")(err)
 }
 
@@ -223,7 +171,7 @@ fn links<'e>(entries: impl Iterator<Item = &'e Entry>) -> BTreeMap<Vec<u8>, Vec<
 }
 
 /// Offsets and lengths of the blocks of a range, cut at multiples of the block size.
-fn blocks(start: u64, end: u64) -> impl Iterator<Item = (u64, usize)> {
+pub(super) fn blocks(start: u64, end: u64) -> impl Iterator<Item = (u64, usize)> {
     let size = BLOCK_BYTES as u64;
     let mut at = start;
     std::iter::from_fn(move || {

@@ -251,7 +251,7 @@ impl Writer {
     }
 }
 
-fn copy_range(source: &File, target: &File, start: u64, end: u64) -> io::Result<()> {
+pub(super) fn copy_range(source: &File, target: &File, start: u64, end: u64) -> io::Result<()> {
     let mut from = start;
     let mut to = start;
     while from < end {

@@ -1,5 +1,6 @@
 //! Real mounts, loop devices and file systems. Needs root.
 
+mod backups;
 mod layers;
 mod rootfs;
 mod support;
