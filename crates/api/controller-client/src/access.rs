@@ -146,17 +146,15 @@ impl Client {
         self.http.get_json(&format!("/audit?{query}")).await
     }
 
-    /// Adds the rows of a table to another controller of the same version.
-    pub async fn copy_access_records(&self, table: &str, to: &Self) -> Result<(), ClientError> {
-        let path = path(&["access-records", table]);
-        let mut query = String::new();
-        loop {
-            let page: Value = self.http.get_json(&format!("{path}{query}")).await?;
-            let Some(last) = page["rows"].as_array().and_then(|rows| rows.last()?["id"].as_str()) else {
-                return Ok(());
-            };
-            to.http.put_json(Method::POST, &path, &page).await?;
-            query = format!("?after={last}");
-        }
+    /// Returns the page of a table's rows that follows the row with the id `after`. The page after the last one is empty.
+    pub async fn access_records(&self, table: &str, after: Option<&str>) -> Result<Vec<Value>, ClientError> {
+        let query = after.map(|id| format!("?after={}", path_segment(id))).unwrap_or_default();
+        let page: Value = self.http.get_json(&format!("{}{query}", path(&["access-records", table]))).await?;
+        Ok(page["rows"].as_array().cloned().unwrap_or_default())
+    }
+
+    /// Adds rows that another controller of the same version has returned.
+    pub async fn add_access_records(&self, table: &str, rows: &[Value]) -> Result<(), ClientError> {
+        self.http.put_json(Method::POST, &path(&["access-records", table]), &json!({ "rows": rows })).await
     }
 }

@@ -11,6 +11,9 @@ pub const CONFIRMED: &str = "yes";
 /// The job's last line, also if some apps could not be restored.
 pub const FINISHED: &str = "finished";
 
+/// A resource has this variable while a restore is loading it. It has no apps then, and its data is incomplete.
+pub const LOADING_VARIABLE: &str = "FLYNN_RESTORE_LOADING";
+
 /// The parameters of a restore.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreRequest {
@@ -58,18 +61,24 @@ pub struct PlannedApp {
     pub fate: RestoreAction,
     /// How many databases come with it.
     pub databases: usize,
+    /// Why the app is left out, with the remedy. The restore then fails, after it has restored the other apps.
+    #[serde(default)]
+    pub refusal: Option<String>,
+    /// Sentences that name each database and volume, and what happens to it.
+    #[serde(default)]
+    pub details: Vec<String>,
 }
 
-/// The effect of a restore on one app.
+/// The effect of a restore on one app. Earlier clients fail at a variant that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreAction {
-    /// There is no app of this name.
+    /// The cluster lacks the app.
     Created,
-    /// The app of this name gets the releases, settings and data of the backup.
+    /// The app gets the releases, settings and data of the backup.
     Replaced,
     /// Like `Replaced`, for an app that an interrupted restore left incomplete.
     Finished,
-    /// A system app has this name.
+    /// A system app has this name, or the app is refused.
     LeftOut,
 }

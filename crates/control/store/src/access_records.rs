@@ -1,8 +1,8 @@
 //! Copies teams, people, roles, tokens, the audit log, connected repositories and notification channels from the controller
 //! of a backup to that of a running cluster.
 //!
-//! Rows name their apps, because a restored app may have another id. A row never replaces an existing one, and never comes
-//! back after it was removed.
+//! Rows name their apps and teams. The restore job puts in the names that these have in the running cluster, and leaves out the
+//! apps that it has not restored. A row never replaces an existing one, and never comes back after it was removed.
 
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use serde_json::Value;

@@ -24,7 +24,7 @@ pub(crate) async fn volume_mounts(client: &Client, saved: &SavedApp, app: &str) 
 /// The volumes that the jobs had are detached, and keep their data.
 pub(crate) async fn volumes(client: &Client, backup: &SavedCluster, saved: &SavedApp, app: &str) -> Result<(), Error> {
     let Some(archive) = &backup.archive else { return Ok(()) };
-    for volume in archive.contents.volumes.iter().filter(|volume| volume.app_id == saved.app.id) {
+    for volume in &saved.volumes {
         let here = SavedVolume { app_id: app.to_owned(), ..volume.clone() };
         client
             .restore_volume(&here, archive.member(&volume.member())?)

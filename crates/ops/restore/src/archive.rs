@@ -6,13 +6,16 @@ use flynn_backup::complete::PLATFORM;
 use flynn_backup::restore::{RestoreRequest, Source};
 use flynn_controller_client::Client;
 use flynn_destination::streams::{self, Chunks};
-use flynn_types::backup::Contents;
+use flynn_types::backup::{BACKUP_VOLUMES_META, Contents, SavedDatabase};
 use tokio::io::{AsyncBufRead, AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio_util::io::StreamReader;
 
 use crate::error::{Result, ResultExt as _, failure};
 use crate::scratch::{Server, Strictness};
 use crate::{Config, report};
+
+/// A backup gives these reasons for the volumes that it is not meant to have.
+const DELIBERATE_OMISSIONS: [&str; 3] = ["as requested", BACKUP_VOLUMES_META, "no numbered job"];
 
 /// A verified backup in the complete layout.
 pub(crate) struct SavedArchive {
@@ -21,6 +24,20 @@ pub(crate) struct SavedArchive {
 }
 
 impl SavedArchive {
+    pub(crate) fn has_database(&self, resource_id: &str) -> bool {
+        let saved = self.contents.databases.iter().find(|saved| saved.resource == resource_id);
+        saved.and_then(SavedDatabase::member).is_some_and(|name| self.file.member(&name).is_some())
+    }
+
+    /// Whether the backup has tried to save this volume, and has no copy of it.
+    pub(crate) fn has_lost_volume(&self, id: &str) -> bool {
+        if let Some(saved) = self.contents.volumes.iter().find(|saved| saved.id == id) {
+            return self.file.member(&saved.member()).is_none();
+        }
+        let mut reasons = self.contents.left_out.iter().filter(|text| text.contains(id));
+        reasons.any(|text| !DELIBERATE_OMISSIONS.iter().any(|words| text.contains(words)))
+    }
+
     pub(crate) fn member(&self, name: &str) -> Result<Chunks> {
         self.file.member(name).map(streams::from_reader).ok_or_else(|| failure(format!("the backup lacks {name}")))
     }
@@ -38,7 +55,11 @@ pub(crate) async fn receive(
             Source::Dump => return Ok(None),
             Source::Archive => store(config, &mut input).await,
             Source::Stored(id) => {
-                let download = cluster.stored_archive(id).await.with_context(|| "fetch the backup".into())?;
+                let download = match &order.app {
+                    Some(app) => cluster.stored_archive_of_app(id, app).await,
+                    None => cluster.stored_archive(id).await,
+                };
+                let download = download.with_context(|| "fetch the backup".into())?;
                 store(config, StreamReader::new(streams::from_body(download.bytes))).await
             }
         };

@@ -1,4 +1,5 @@
 //! Restores app databases. The app's own role loads each under a temporary name; then it is swapped in atomically.
+//! The replaced database gets a role and a name of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -22,6 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How many bytes from the end of stderr are quoted.
 const MAX_QUOTED_BYTES: usize = 2000;
 
+const DISCONNECT: &str = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = ANY ($1)";
+
 const COPY: &str = r#"set -o pipefail
 PGHOST=$SAVED_HOST PGUSER=$SAVED_USER PGDATABASE=$SAVED_DATABASE pg_dump --format=custom --no-owner --no-acl |
   bash -c "$RESTORE""#;
@@ -35,13 +38,15 @@ pub(crate) struct Databases<'a> {
     protected: BTreeSet<&'a str>,
 }
 
-/// A database that is loaded and not used yet.
-#[derive(Debug)]
-pub(crate) struct LoadedDatabase {
-    database: String,
+/// The credentials of a resource. The names are safe between double quotes.
+struct Credentials<'a> {
+    user: &'a str,
+    database: &'a str,
+    /// Escaped for use between single quotes.
+    password: String,
 }
 
-impl LoadedDatabase {
+impl Credentials<'_> {
     fn new_name(&self) -> String {
         format!("{}~restored", self.database)
     }
@@ -60,28 +65,35 @@ impl<'a> Databases<'a> {
     }
 
     async fn connect(&self) -> Result<PgConnection> {
+        self.connect_to("postgres").await
+    }
+
+    async fn connect_to(&self, database: &str) -> Result<PgConnection> {
         let connecting = || "connect to the cluster's database".to_owned();
         let options =
             flynn_database::options_from_vars(&|name| self.env.get(name).cloned()).with_context(connecting)?;
-        flynn_database::connect(&options.database("postgres")).await.with_context(connecting)
+        flynn_database::connect(&options.database(database)).await.with_context(connecting)
     }
 
-    /// Loads the database of a resource, with the role and password that the app has in its environment.
-    pub(crate) async fn load(&self, resource: &Resource, original: &Resource) -> Result<LoadedDatabase> {
+    fn credentials<'r>(&self, resource: &'r Resource) -> Result<Credentials<'r>> {
         let value = |name: &str| {
             let value = resource.env.get(name).filter(|value| !value.is_empty());
             value.ok_or_else(|| failure(format!("the database {} of the backup has no {name}", resource.external_id)))
         };
-        let user = value("PGUSER")?;
-        let password = value("PGPASSWORD")?;
-        let database = value("PGDATABASE")?;
-        let [saved_user, saved_database] =
-            ["PGUSER", "PGDATABASE"].map(|name| original.env.get(name).map_or("", String::as_str));
+        let (user, database) = (value("PGUSER")?, value("PGDATABASE")?);
         if ![user, database].iter().all(|name| is_safe_identifier(name)) || self.protected.contains(database.as_str()) {
             return Err(failure(format!("{user}:{database} is not an app database")));
         }
-        let loaded = LoadedDatabase { database: database.clone() };
-        let new = loaded.new_name();
+        Ok(Credentials { user, database, password: value("PGPASSWORD")?.replace('\'', "''") })
+    }
+
+    /// Loads the data that the backup has for `original`, with the role and password of `resource`.
+    pub(crate) async fn load(&self, resource: &Resource, original: &Resource) -> Result<()> {
+        let credentials = self.credentials(resource)?;
+        let new = credentials.new_name();
+        let Credentials { user, database, password } = credentials;
+        let [saved_user, saved_database] =
+            ["PGUSER", "PGDATABASE"].map(|name| original.env.get(name).map_or("", String::as_str));
         let creating = || format!("make database {database}");
         let mut sql = self.connect().await?;
         let superuser =
@@ -99,9 +111,8 @@ impl<'a> Databases<'a> {
             .fetch_one(&mut self.saved.connect("postgres").await?)
             .await
             .with_context(creating)?;
-        let password_literal = password.replace('\'', "''");
         for statement in [
-            format!("{role} ROLE \"{user}\" LOGIN PASSWORD '{password_literal}'"),
+            format!("{role} ROLE \"{user}\" LOGIN PASSWORD '{password}'"),
             format!("COMMENT ON ROLE \"{user}\" IS {comment}"),
             format!("DROP DATABASE IF EXISTS \"{new}\" WITH (FORCE)"),
             format!("CREATE DATABASE \"{new}\" OWNER \"{user}\""),
@@ -117,7 +128,7 @@ impl<'a> Databases<'a> {
         let saved = self.saved.environment(saved_database).map(|(name, value)| (name.replace("PG", "SAVED_"), value));
         copy.envs(saved).envs(environment(&dir.display().to_string(), PARALLEL_JOBS)).env("RESTORE", RESTORE);
         copy.envs(["PGHOST", "PGPORT"].into_iter().filter_map(|name| Some((name, self.env.get(name)?))));
-        copy.env("PGUSER", user).env("PGPASSWORD", password).env("PGDATABASE", &new);
+        copy.env("PGUSER", user).env("PGPASSWORD", &resource.env["PGPASSWORD"]).env("PGDATABASE", &new);
         let output = copy.stderr(Stdio::piped()).output().await.with_context(loading)?;
         let _ = std::fs::remove_dir_all(&dir); // the next load tries again
         if !output.status.success() {
@@ -132,28 +143,28 @@ impl<'a> Databases<'a> {
         let settings = dump_header::read(&mut self.saved.connect("postgres").await?, saved_user, saved_database)
             .await
             .with_context(loading)?;
-        dump_header::apply(&mut self.connect().await?, user, &new, &settings).await.with_context(loading)?;
-        Ok(loaded)
+        dump_header::apply(&mut self.connect().await?, user, &new, &settings).await.with_context(loading)
     }
 
-    /// Renames a loaded database into place. The old one stays until [`Databases::drop_replaced`].
-    pub(crate) async fn switch(&self, loaded: &LoadedDatabase) -> Result<()> {
-        let database = &loaded.database;
-        let old = loaded.old_name();
-        let new = loaded.new_name();
+    /// Renames a loaded database into place. The old one stays until [`Databases::hand_over_replaced`].
+    pub(crate) async fn switch(&self, resource: &Resource) -> Result<()> {
+        let credentials = self.credentials(resource)?;
+        self.rotate(&credentials.new_name(), credentials.database, &credentials.old_name()).await
+    }
+
+    pub(crate) async fn switch_back(&self, resource: &Resource) -> Result<()> {
+        let credentials = self.credentials(resource)?;
+        self.rotate(&credentials.old_name(), credentials.database, &credentials.new_name()).await
+    }
+
+    /// Renames `database` to `old`, if it exists, and `new` to `database`, in one transaction.
+    async fn rotate(&self, new: &str, database: &str, old: &str) -> Result<()> {
         let switching = || format!("replace database {database}");
-        self.remove(&old).await?;
+        let exists = self.exists(database).await?;
         let mut sql = self.connect().await?;
-        let exists = sqlx::query_scalar::<_, bool>("SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)");
-        let exists = exists.bind(database).fetch_one(&mut sql).await.with_context(switching)?;
         let deadline = Instant::now() + RENAME_TIMEOUT;
         loop {
-            let end = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = ANY ($1)";
-            sqlx::query(end)
-                .bind(vec![database.clone(), new.clone()])
-                .execute(&mut sql)
-                .await
-                .with_context(switching)?;
+            sqlx::query(DISCONNECT).bind(vec![database, new]).execute(&mut sql).await.with_context(switching)?;
             let mut transaction = sql.begin().await.with_context(switching)?;
             let renamed = async {
                 if exists {
@@ -173,9 +184,43 @@ impl<'a> Databases<'a> {
         }
     }
 
-    /// Removes the database that was replaced.
-    pub(crate) async fn drop_replaced(&self, loaded: &LoadedDatabase) -> Result<()> {
-        self.remove(&loaded.old_name()).await
+    async fn exists(&self, database: &str) -> Result<bool> {
+        let exists = sqlx::query_scalar("SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)").bind(database);
+        exists.fetch_one(&mut self.connect().await?).await.with_context(|| format!("look for database {database}"))
+    }
+
+    pub(crate) async fn has_replaced(&self, resource: &Resource) -> Result<bool> {
+        self.exists(&self.credentials(resource)?.old_name()).await
+    }
+
+    /// Gives the data that a switch of `resource` has replaced to the role and the name of `kept`.
+    pub(crate) async fn hand_over_replaced(&self, resource: &Resource, kept: &Resource) -> Result<()> {
+        let (live, kept) = (self.credentials(resource)?, self.credentials(kept)?);
+        let old = live.old_name();
+        let keeping = || format!("keep the replaced database {old}");
+
+        // `REASSIGN OWNED` takes the role's other databases too, so the same transaction gives the live one back. The app may have
+        // set a search path for its database, which must not apply to a superuser.
+        let statements = format!(
+            r#"SET search_path = pg_catalog; SET statement_timeout = 0;
+            CREATE ROLE "{keeper}" LOGIN PASSWORD '{password}'; COMMENT ON ROLE "{keeper}" IS '{{}}';
+            REASSIGN OWNED BY "{user}" TO "{keeper}"; ALTER DATABASE "{database}" OWNER TO "{user}""#,
+            keeper = kept.user,
+            password = kept.password,
+            user = live.user,
+            database = live.database,
+        );
+        let mut sql = self.connect_to(&old).await?;
+        for statement in ["SET ROLE NONE; SET default_transaction_read_only = off", &statements] {
+            catalog::change(&mut sql, statement).await.with_context(keeping)?;
+        }
+        let _ = sql.close().await; // the renaming ends the session otherwise
+        self.rotate(&old, kept.database, &kept.old_name()).await
+    }
+
+    /// Removes a database that was loaded, but is not in place.
+    pub(crate) async fn drop_loaded(&self, resource: &Resource) -> Result<()> {
+        self.remove(&self.credentials(resource)?.new_name()).await
     }
 
     async fn remove(&self, name: &str) -> Result<()> {

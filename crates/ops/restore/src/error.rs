@@ -1,5 +1,8 @@
 //! Restore errors.
 
+use flynn_http::ClientError;
+use flynn_types::error::ErrorCode;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A message for the operator.
@@ -29,4 +32,8 @@ impl<T, E: Into<Box<dyn std::error::Error + Send + Sync>>> ResultExt<T> for Resu
 
 pub(crate) fn failure(text: impl Into<String>) -> Error {
     Error::Message(text.into())
+}
+
+pub(crate) fn has_code(err: &ClientError, code: ErrorCode) -> bool {
+    matches!(err, ClientError::Status { error, .. } if error.code == code)
 }

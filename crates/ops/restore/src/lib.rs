@@ -13,15 +13,17 @@
 //!  dump ─► scratch server ─► old controller, old blob store ─► saved apps ─► plan ─► agreed? ─► app by app
 //! ```
 //!
-//! An app keeps running while its releases, files and database are prepared. It is then stopped and switched over,
-//! which takes seconds. During the switch its metadata has [`UNFINISHED`], so the next restore reports an interrupted
-//! one and repeats it.
+//! An app keeps running while its releases, files and databases are prepared beside the live ones. It is then stopped and
+//! switched over, and is switched back if that fails. During the switch its metadata has [`UNFINISHED`], so the next
+//! restore reports an interrupted one and repeats it.
 //!
+//! **Invariant:** a restore drops only databases that it has loaded itself, and changes the rows of no app outside its plan.
 //! **Invariant:** the cluster is unchanged until the client confirms the plan.
 //! **Invariant:** only the local copy of the old cluster is modified; its bucket is only read.
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod app;
 mod app_data;
 mod archive;
@@ -29,26 +31,34 @@ mod copy;
 mod database;
 mod error;
 mod files;
+mod ids;
+mod jobs;
 mod network;
 mod plan;
+mod releases;
+mod resources;
 mod routes;
 mod saved;
 mod scratch;
 mod service;
+mod survey;
 mod tenants;
 pub mod tools;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use flynn_backup::restore::{CONFIRMED, FINISHED, RestoreAction, RestoreRequest};
+use flynn_backup::restore::{CONFIRMED, FINISHED, RestoreRequest};
 use flynn_controller_client::Client;
-use flynn_types::controller::App;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 pub use error::Error;
 use error::{Result, ResultExt as _, failure};
+use plan::{Plan, Target};
+use saved::SavedCluster;
+use survey::LiveCluster;
 
 /// The metadata key that marks an app during its restore.
 pub const UNFINISHED: &str = "flynn-restore-unfinished";
@@ -81,65 +91,85 @@ pub async fn run(config: &Config) -> Result<bool> {
     let order: RestoreRequest = serde_json::from_str(&order).with_context(|| "read the order".into())?;
     let cluster = Cluster::find(config, &order).await?;
     let (server, archive) = archive::receive(config, &order, &cluster.client, &mut input).await?;
-    let mut saved = saved::SavedCluster::open(config, &server, &order).await?;
+    let mut saved = SavedCluster::open(config, &server, &order).await?;
     saved.archive = archive;
 
-    let current = cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?;
+    let app_ids: Vec<_> = saved.apps.iter().map(|it| it.app.id.clone()).collect();
+    let teams = access::team_ids(&saved.client).await.with_context(|| "read the teams of the backup".into())?;
     if let Some(name) = &order.app {
         saved.narrow_to(&server, name).await?;
     }
+    saved.take_stock(&server).await?;
     if let Some(name) = &order.new_name {
-        copy::rename(&mut saved, name, &cluster.domain, &current)?;
+        copy::rename(&mut saved, name, &cluster.domain)?;
     }
-    let plan = plan::plan(&saved.apps, &current);
-    send_line(&serde_json::to_string(&plan).with_context(|| "write the plan".into())?)?;
-    if read_line(&mut input).await?.is_none_or(|reply| reply.trim() != CONFIRMED) {
-        send_line(FINISHED)?;
-        return Ok(true);
+
+    let live =
+        LiveCluster::read(&cluster.client, &saved.apps).await.with_context(|| "read the cluster's apps".into())?;
+    let backup = plan::Backup { apps: &saved.apps, app_ids: &app_ids, teams: &teams, is_copy: saved.is_copy };
+    let plan = Plan::new(&backup, &live, &cluster.ids);
+    if let [plan::AppPlan { saved: app, target: Target::Refused(reason), .. }] = &plan.apps[..]
+        && saved.is_one_app
+    {
+        return Err(failure(format!("cannot restore {}: {reason}", app.app.name)));
     }
-    let restore = app::Restore::new(&saved, &server, &cluster)?;
-    copy_access_records(&saved, &cluster, &["teams"]).await?;
+
+    send_line(&serde_json::to_string(&plan.describe(&live)).with_context(|| "write the plan".into())?)?;
+    let is_confirmed = read_line(&mut input).await?.is_some_and(|reply| reply.trim() == CONFIRMED);
+    let is_new_cluster = live.apps.iter().all(|it| it.app.is_system());
+    let is_complete = !is_confirmed || carry_out(&plan, &saved, &server, &cluster, is_new_cluster).await?;
+    send_line(FINISHED)?;
+    Ok(is_complete)
+}
+
+/// Returns `false` if an app was refused or has failed.
+async fn carry_out<'a>(
+    plan: &'a Plan<'a>,
+    saved: &'a SavedCluster,
+    server: &'a scratch::Server,
+    cluster: &'a Cluster,
+    is_new_cluster: bool,
+) -> Result<bool> {
+    let mut restore = app::Restore::new(saved, server, cluster, plan)?;
+    let mut names = access::Names { teams: &plan.teams, apps: BTreeMap::new() };
+    access::copy(&saved.client, &cluster.client, &["teams"], &names).await?;
     restore.copy_shared_files().await;
-    let mut complete = true;
-    for planned in plan.apps.iter().filter(|app| app.fate != RestoreAction::LeftOut) {
-        let Some(app) = saved.apps.iter().find(|app| app.app.name == planned.name) else { continue };
-        match restore.app(app).await {
-            Ok(done) => report(&format!("{}: {done}", planned.name)),
+
+    let mut is_complete = true;
+    let mut restored = BTreeMap::new();
+    for group in plan.groups() {
+        match restore.group(&group).await {
+            Ok(ids) => restored.extend(ids),
             Err(err) => {
-                complete = false;
-                report(&format!("{}: {}", planned.name, flynn_types::error::with_causes(&err)));
+                is_complete = false;
+                let names: Vec<_> = group.iter().map(|it| it.saved.app.name.as_str()).collect();
+                report(&format!("{}: {}", names.join(", "), flynn_types::error::with_causes(&err)));
             }
         }
     }
-    network::restore(&saved, &cluster.client, current.iter().all(App::is_system))
+    for app in &plan.apps {
+        if let Target::Refused(reason) = &app.target {
+            is_complete = false;
+            report(&format!("{}: not restored: {reason}.", app.saved.app.name));
+        }
+    }
+    network::restore(saved, &cluster.client, &restored, is_new_cluster)
         .await
         .with_context(|| "restore the network rules".into())?;
 
-    // Roles and tokens refer to apps.
-    if order.app.is_none() {
-        copy_access_records(
-            &saved,
-            &cluster,
-            &["users", "audit_log", "notification_settings", "notification_channels"],
-        )
-        .await?;
+    // Roles and tokens find their apps by name, so the names are read only now.
+    let apps = cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?;
+    for (saved_id, id) in restored {
+        names.apps.extend(apps.iter().find(|app| app.id == id).map(|app| (saved_id, app.name.clone())));
     }
-    if order.new_name.is_none() {
-        copy_access_records(&saved, &cluster, &["grants", "tokens", "repositories"]).await?;
+    if !saved.is_one_app {
+        let tables = ["users", "audit_log", "notification_settings", "notification_channels"];
+        access::copy(&saved.client, &cluster.client, &tables, &names).await?;
     }
-    send_line(FINISHED)?;
-    Ok(complete)
-}
-
-async fn copy_access_records(saved: &saved::SavedCluster, cluster: &Cluster, tables: &[&str]) -> Result<()> {
-    for table in tables {
-        saved
-            .client
-            .copy_access_records(table, &cluster.client)
-            .await
-            .with_context(|| format!("restore the {table}"))?;
+    if !saved.is_copy {
+        access::copy(&saved.client, &cluster.client, &["grants", "tokens", "repositories"], &names).await?;
     }
-    Ok(())
+    Ok(is_complete)
 }
 
 /// Returns `None` at EOF.
@@ -164,6 +194,7 @@ fn report(line: &str) {
 struct Cluster {
     client: Client,
     domain: String,
+    ids: ids::Ids,
     /// The environment of each system app, by name.
     env: BTreeMap<String, BTreeMap<String, String>>,
 }
@@ -180,6 +211,6 @@ impl Cluster {
             }
         }
         let domain = env.get("controller").and_then(|env| env.get("DEFAULT_ROUTE_DOMAIN")).cloned().unwrap_or_default();
-        Ok(Self { client, domain, env })
+        Ok(Self { client, domain, ids: ids::Ids(order.key.clone()), env })
     }
 }

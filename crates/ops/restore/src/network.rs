@@ -1,23 +1,36 @@
 //! Restores the links of apps, and the network rules of the whole cluster.
 
+use std::collections::BTreeMap;
+
 use flynn_controller_client::{Client, ClientError, NetworkRule};
 
 use crate::report;
 use crate::saved::SavedCluster;
 
 /// Adds rules, and removes none. Only a cluster without apps of its own is isolated or opened as the old one was.
-pub(crate) async fn restore(saved: &SavedCluster, cluster: &Client, is_new_cluster: bool) -> Result<(), ClientError> {
+///
+/// `restored` has the cluster's id of each app that was restored, by its id in the backup.
+pub(crate) async fn restore(
+    saved: &SavedCluster,
+    cluster: &Client,
+    restored: &BTreeMap<String, String>,
+    is_new_cluster: bool,
+) -> Result<(), ClientError> {
     let Some(policy) = saved.archive.as_ref().map(|archive| &archive.contents.network) else { return Ok(()) };
-    let restored = |id: &str| saved.apps.iter().find(|it| it.app.id == id).map(|it| it.app.name.clone());
+    let name_of = |id: &str| saved.apps.iter().find(|it| it.app.id == id).map(|it| &it.app.name);
+    let has_failed = |id: &str| name_of(id).is_some() && !restored.contains_key(id);
 
     for (from, to) in policy.links.iter().flat_map(|(from, targets)| targets.iter().map(move |to| (from, to))) {
-        // Other apps must not be led to a copy. An app that is not restored keeps its id, whatever has its name now.
-        if restored(from).is_none() && (restored(to).is_none() || saved.is_copy) {
+        // Other apps must not be led to a copy.
+        let is_relevant = restored.contains_key(from) || (restored.contains_key(to) && !saved.is_copy);
+        if !is_relevant || has_failed(from) || has_failed(to) {
             continue;
         }
-        let [app, target] = [from, to].map(|id| restored(id).unwrap_or_else(|| id.clone()));
-        match cluster.set_network_rule(NetworkRule::Link { app: &app, target: &target }, true).await {
+        // An app outside the restore keeps its id, whatever has its name now.
+        let [app, target] = [from, to].map(|id| restored.get(id).unwrap_or(id));
+        match cluster.set_network_rule(NetworkRule::Link { app, target }, true).await {
             Err(err) if err.is_not_found() => {
+                let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
                 report(&format!("The link from {app} to {target} lacks one of its apps."))
             }
             linked => linked?,

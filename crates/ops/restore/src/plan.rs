@@ -1,48 +1,185 @@
-//! Decides whether each app of a backup is created, replaced or skipped.
+//! Decides what a restore does to each app, team and database. Pure.
 
-use flynn_backup::restore::{Plan, PlannedApp, RestoreAction};
-use flynn_types::controller::App;
+mod databases;
+mod describe;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use flynn_types::access::DEFAULT_TEAM;
+
+pub(crate) use databases::{DatabaseAction, displaced_by, is_former};
 
 use crate::UNFINISHED;
+use crate::ids::Ids;
 use crate::saved::SavedApp;
+use crate::survey::{LiveApp, LiveCluster};
 
-/// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
-pub(crate) fn plan(saved: &[SavedApp], current: &[App]) -> Plan {
-    let fate = |name: &str| match current.iter().find(|app| app.name == name) {
-        None => RestoreAction::Created,
-        Some(app) if app.is_system() => RestoreAction::LeftOut,
-        Some(app) if app.meta.contains_key(UNFINISHED) => RestoreAction::Finished,
-        Some(_) => RestoreAction::Replaced,
-    };
-    let apps = saved.iter().map(|saved| PlannedApp {
-        name: saved.app.name.clone(),
-        fate: fate(&saved.app.name),
-        databases: saved.databases().count() + saved.tenants().count(),
-    });
-    Plan { apps: apps.collect() }
+/// The facts about a backup that the plan needs.
+pub(crate) struct Backup<'a> {
+    /// The apps to restore.
+    pub(crate) apps: &'a [SavedApp],
+    /// The ids of all apps in the backup, also with `--app`.
+    pub(crate) app_ids: &'a [String],
+    /// The id of each team, by its name.
+    pub(crate) teams: &'a BTreeMap<String, String>,
+    /// The only app already has the name that `--as` gives it.
+    pub(crate) is_copy: bool,
 }
 
-#[cfg(test)]
-mod tests {
-    use flynn_types::controller::app_meta;
+pub(crate) struct Plan<'a> {
+    pub(crate) apps: Vec<AppPlan<'a>>,
+    /// By the resource's id in the backup.
+    pub(crate) databases: BTreeMap<&'a str, DatabaseAction<'a>>,
+    /// The name that each team of the backup has in the cluster.
+    pub(crate) teams: BTreeMap<String, String>,
+}
 
-    use super::*;
+pub(crate) struct AppPlan<'a> {
+    pub(crate) saved: &'a SavedApp,
+    pub(crate) target: Target<'a>,
+    /// The team in which the app would be created.
+    pub(crate) team: String,
+}
 
-    #[test]
-    fn each_app_gets_a_planned_action() {
-        let app = |name: &str, meta: &[&str]| App {
-            name: name.into(),
-            meta: meta.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect(),
-            ..App::default()
+pub(crate) enum Target<'a> {
+    New,
+    Existing(&'a LiveApp),
+    /// A system app has this name.
+    LeftOut,
+    /// Has the reason and the remedy.
+    Refused(String),
+}
+
+impl<'a> AppPlan<'a> {
+    pub(crate) fn is_restored(&self) -> bool {
+        matches!(self.target, Target::New | Target::Existing(_))
+    }
+
+    pub(crate) fn existing(&self) -> Option<&'a LiveApp> {
+        if let Target::Existing(live) = self.target { Some(live) } else { None }
+    }
+}
+
+impl<'a> Plan<'a> {
+    /// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
+    pub(crate) fn new(backup: &Backup<'a>, live: &'a LiveCluster, ids: &Ids) -> Self {
+        let teams = team_names(backup.teams, &live.teams);
+        let known_ids: BTreeSet<_> = backup.app_ids.iter().flat_map(|id| ids.of_app(id)).collect();
+
+        let mut apps = Vec::new();
+        for saved in backup.apps {
+            let team = teams.get(&saved.access.team).unwrap_or(&saved.access.team).clone();
+            let namesake = live.apps.iter().find(|it| it.app.name == saved.app.name);
+            let target = if backup.is_copy {
+                match_copy(saved, namesake, &team, ids)
+            } else if let Some(same) = find_by_id(saved, live, ids) {
+                Target::Existing(same)
+            } else {
+                // Any cluster's default team stands for "no team". Other teams are the same only if their ids are.
+                let is_same_team =
+                    team == DEFAULT_TEAM || live.teams.get(&team) == backup.teams.get(&saved.access.team);
+                match_by_name(saved, namesake, is_same_team.then_some(&team), &known_ids)
+            };
+            apps.push(AppPlan { saved, target: refuse_if_incomplete(saved, target), team });
+        }
+
+        let databases = databases::plan(&apps, live, backup.is_copy);
+        Self { apps, databases, teams }
+    }
+
+    /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.
+    pub(crate) fn groups(&self) -> Vec<Vec<&AppPlan<'a>>> {
+        let mut groups: Vec<Vec<&AppPlan<'a>>> = Vec::new();
+        for app in self.apps.iter().filter(|app| app.is_restored()) {
+            let ids = app.saved.databases().map(|it| it.resource.id.as_str());
+            let loaded: Vec<_> = ids.filter(|id| self.databases[id].is_loaded()).collect();
+            let (sharing, others): (Vec<_>, Vec<_>) = groups
+                .into_iter()
+                .partition(|group| group.iter().any(|other| loaded.iter().any(|id| other.saved.role_of(id).is_some())));
+
+            groups = others;
+            groups.push(sharing.into_iter().flatten().chain([app]).collect());
+        }
+        groups
+    }
+}
+
+/// A team whose name was taken again after its deletion comes back under another name. The teams of another cluster join the
+/// teams that have their names.
+fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    // The default team is as old as its cluster.
+    let is_same_cluster = saved.get(DEFAULT_TEAM) == live.get(DEFAULT_TEAM);
+
+    let mut names = BTreeMap::new();
+    for (name, id) in saved {
+        let here = match live.iter().find(|(_, live_id)| *live_id == id) {
+            Some((live_name, _)) => live_name.clone(),
+            None if is_same_cluster && live.contains_key(name) => format!("{:.20}-{id:.8}", name.trim_end_matches('-')),
+            None => name.clone(),
         };
-        let current =
-            [app("shop", &[]), app("half", &[UNFINISHED]), app("status", &[app_meta::SYSTEM]), app("other", &[])];
-        let saved =
-            ["half", "new", "shop", "status"].map(|name| SavedApp { app: app(name, &[]), ..SavedApp::default() });
-        let fates: Vec<_> = plan(&saved, &current).apps.into_iter().map(|app| app.fate).collect();
-        assert_eq!(
-            fates,
-            [RestoreAction::Finished, RestoreAction::Created, RestoreAction::Replaced, RestoreAction::LeftOut]
-        );
+        names.insert(name.clone(), here);
+    }
+    names
+}
+
+/// Both the original and a restored app may exist, after `flynn undelete --as`. The name then decides.
+fn find_by_id<'a>(saved: &SavedApp, live: &'a LiveCluster, ids: &Ids) -> Option<&'a LiveApp> {
+    let candidates = ids.of_app(&saved.app.id);
+    let found = candidates.iter().filter_map(|id| live.app(id)).filter(|it| !it.app.is_system());
+    found.min_by_key(|it| it.app.name != saved.app.name)
+}
+
+/// `team` is the saved app's team, if the cluster has that very team.
+fn match_by_name<'a>(
+    saved: &SavedApp,
+    namesake: Option<&'a LiveApp>,
+    team: Option<&String>,
+    known_ids: &BTreeSet<String>,
+) -> Target<'a> {
+    let Some(namesake) = namesake else { return Target::New };
+    let name = &saved.app.name;
+    let owner = if namesake.app.is_system() {
+        return Target::LeftOut;
+    } else if known_ids.contains(&namesake.app.id) {
+        "an app that has another name in the backup".to_owned()
+    } else if team != Some(&namesake.team) {
+        format!("an app of another team ({})", namesake.team)
+    } else {
+        return Target::Existing(namesake);
+    };
+    Target::Refused(format!(
+        "its name now belongs to {owner}. Restore it with `--app {name} --as NAME`, or first rename the other app with \
+         `flynn -a {name} rename NAME` and remove its former route"
+    ))
+}
+
+/// Only an interrupted restore of the same copy may be repeated.
+fn match_copy<'a>(saved: &SavedApp, namesake: Option<&'a LiveApp>, team: &str, ids: &Ids) -> Target<'a> {
+    let Some(live) = namesake else { return Target::New };
+    if live.team == team && live.app.meta.get(UNFINISHED) == Some(&ids.mark(&live.app.id, &saved.app.id)) {
+        return Target::Existing(live);
+    }
+    Target::Refused(format!("the app {} exists: choose another name for the copy", saved.app.name))
+}
+
+/// A new app without its volume is better than no app. An existing app must not get old rows beside its present files.
+fn refuse_if_incomplete<'a>(saved: &SavedApp, target: Target<'a>) -> Target<'a> {
+    if !matches!(target, Target::New | Target::Existing(_)) {
+        return target;
+    }
+    if let Some(lacking) = saved.databases().find(|it| !is_former(it) && saved.lacks_data_of(&it.resource.id)) {
+        let (provider, id) = (&lacking.provider_name, &lacking.resource.id);
+        return Target::Refused(format!(
+            "the backup lacks the data of its {provider} resource {id}. Choose another backup"
+        ));
+    }
+    match (&target, saved.missing_volumes.first()) {
+        (Target::Existing(live), Some(path)) if !live.app.meta.contains_key(UNFINISHED) => Target::Refused(format!(
+            "the backup lacks its volume at {path}. Choose another backup, or restore the rest with `--app {} --as NAME`",
+            saved.app.name
+        )),
+        _ => target,
     }
 }

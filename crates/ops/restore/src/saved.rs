@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use flynn_backup::restore::RestoreRequest;
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
-use flynn_types::controller::{
-    App, Formation, HistoryEntry, Release, Resource, ResourceAttachment, Schedule, VolumeMount,
-};
-use flynn_types::engine::TenantId;
+use flynn_database::saved_dumps;
+use flynn_types::backup::SavedVolume;
+use flynn_types::controller::{App, Formation, HistoryEntry, Release, ResourceAttachment, Schedule, VolumeMount};
 use flynn_types::image::Artifact;
 use flynn_types::router::{Route, RoutePolicy};
 
@@ -16,6 +15,7 @@ use crate::archive::SavedArchive;
 use crate::error::{Result, ResultExt as _, failure};
 use crate::scratch::Server;
 use crate::service::Service;
+use crate::survey::instance_of;
 use crate::{Config, report};
 
 /// The provider whose databases are in the backup.
@@ -33,33 +33,34 @@ pub(crate) struct SavedApp {
     pub(crate) artifacts: BTreeMap<String, Artifact>,
     pub(crate) formations: Vec<Formation>,
     pub(crate) routes: Vec<Route>,
-    /// With the names of their providers.
-    pub(crate) resources: Vec<(String, Resource)>,
+    /// Oldest first.
     pub(crate) attachments: Vec<ResourceAttachment>,
     pub(crate) history: Vec<HistoryEntry>,
     pub(crate) volume_mounts: Vec<VolumeMount>,
     pub(crate) schedules: Vec<Schedule>,
     /// By route id.
     pub(crate) route_policies: BTreeMap<String, RoutePolicy>,
-    /// For a copy: the resources as the backup has them, by their new ids.
-    pub(crate) originals: BTreeMap<String, Resource>,
+    /// The volumes whose files the backup has.
+    pub(crate) volumes: Vec<SavedVolume>,
+    /// The ids of the databases whose dumps the backup lacks.
+    pub(crate) missing_databases: Vec<String>,
+    /// The paths of the volumes that the backup has failed to save.
+    pub(crate) missing_volumes: Vec<String>,
 }
 
 impl SavedApp {
-    pub(crate) fn original<'a>(&'a self, resource: &'a Resource) -> &'a Resource {
-        self.originals.get(&resource.id).unwrap_or(resource)
+    /// Returns the attachments of the resources in the platform's own server and in database instances.
+    pub(crate) fn databases(&self) -> impl Iterator<Item = &ResourceAttachment> {
+        self.attachments.iter().filter(|it| it.provider_name == POSTGRES || instance_of(&it.resource).is_some())
     }
 
-    /// Returns the databases in the platform's own server.
-    pub(crate) fn databases(&self) -> impl Iterator<Item = &Resource> {
-        let databases =
-            self.resources.iter().filter(|(provider, _)| provider == POSTGRES).map(|(_, resource)| resource);
-        databases.filter(|resource| TenantId::parse(&resource.external_id).is_none())
+    /// Returns the attachment of one of these databases.
+    pub(crate) fn role_of(&self, resource_id: &str) -> Option<&ResourceAttachment> {
+        self.databases().find(|it| it.resource.id == resource_id)
     }
 
-    /// Returns the resources in database instances.
-    pub(crate) fn tenants(&self) -> impl Iterator<Item = (TenantId, &Resource)> {
-        self.resources.iter().filter_map(|(_, resource)| Some((TenantId::parse(&resource.external_id)?, resource)))
+    pub(crate) fn lacks_data_of(&self, resource_id: &str) -> bool {
+        self.missing_databases.iter().any(|id| id == resource_id)
     }
 }
 
@@ -87,6 +88,34 @@ pub(crate) struct SavedFiles {
 }
 
 impl SavedCluster {
+    /// Finds out which databases and volumes of each app the backup has.
+    pub(crate) async fn take_stock(&mut self, server: &Server) -> Result<()> {
+        let reading = || "read the contents of the backup".to_owned();
+        let dumps = saved_dumps::waiting(&mut server.connect(&self.database).await?).await.with_context(reading)?;
+
+        for app in &mut self.apps {
+            for ResourceAttachment { resource, .. } in &app.attachments {
+                let is_saved = match &self.archive {
+                    _ if instance_of(resource).is_none() => true,
+                    Some(archive) => archive.has_database(&resource.id),
+                    None => dumps.contains(&resource.external_id),
+                };
+                app.missing_databases.extend((!is_saved).then(|| resource.id.clone()));
+            }
+
+            let Some(archive) = &self.archive else { continue };
+            let volumes = archive.contents.volumes.iter();
+            app.volumes =
+                volumes.filter(|it| it.app_id == app.app.id && !archive.has_lost_volume(&it.id)).cloned().collect();
+            for volume in self.client.app_volumes(&app.app.id).await.with_context(reading)? {
+                if volume.owner().is_some() && archive.has_lost_volume(&volume.id) {
+                    app.missing_volumes.push(volume.path);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Forgets the other apps, with their files, teams, roles and tokens.
     pub(crate) async fn narrow_to(&mut self, server: &Server, name: &str) -> Result<()> {
         let names = self.apps.iter().map(|saved| &*saved.app.name).collect::<Vec<_>>().join(", ");
@@ -128,17 +157,13 @@ impl SavedCluster {
         let reading = || "read the apps of the backup".to_owned();
         let mut apps = Vec::new();
         let mut files = None;
-        let providers = client.providers().await.with_context(reading)?;
-        let providers: BTreeMap<_, _> = providers.into_iter().map(|provider| (provider.id, provider.name)).collect();
         for app in client.apps().await.with_context(reading)? {
             if app.name == BLOBSTORE && app.is_system() {
                 files = open_files(config, server, &client, &app).await?;
             }
             if !app.is_system() {
                 let name = app.name.clone();
-                apps.push(
-                    read(&client, &providers, app).await.with_context(|| format!("read app {name} of the backup"))?,
-                );
+                apps.push(read(&client, app).await.with_context(|| format!("read app {name} of the backup"))?);
             }
         }
         apps.sort_by(|one, other| one.app.name.cmp(&other.app.name));
@@ -156,11 +181,7 @@ impl SavedCluster {
     }
 }
 
-async fn read(
-    client: &Client,
-    providers: &BTreeMap<String, String>,
-    app: App,
-) -> Result<SavedApp, flynn_http::ClientError> {
+async fn read(client: &Client, app: App) -> Result<SavedApp, flynn_http::ClientError> {
     let mut saved = SavedApp { routes: client.app_routes(&app.id).await?, ..SavedApp::default() };
     saved.releases = client.releases(&app.id).await?;
     saved.releases.reverse();
@@ -171,10 +192,6 @@ async fn read(
                 saved.artifacts.extend(client.artifact(id).await?.map(|artifact| (id.clone(), artifact)));
             }
         }
-    }
-    for resource in client.resources(&app.id).await? {
-        let provider = providers.get(&resource.provider_id).cloned().unwrap_or_default();
-        saved.resources.push((provider, resource));
     }
     saved.attachments = client.attachments(&app.id).await?.unwrap_or_default();
     saved.history = client.history(&app.id).await?.unwrap_or_default();

@@ -74,6 +74,9 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     site.run("flynn cron add @yearly echo report; flynn route add http --basic-auth ann:s3cret staff.site.test");
     site.run("flynn team create web; flynn access move web; flynn access protect; flynn token create deployer");
     site.run("flynn resource add postgres --as BIRDS; flynn pg psql --resource BIRDS -- -c 'CREATE TABLE owls ()'");
+    site.run("flynn env set QUEUE=$(flynn env get DATABASE_URL)");
+    // A restore watches the app for this long, which leaves time to interrupt it.
+    site.run("flynn deployment min-uptime 10");
     let backup = platform.cluster.dir().join("cluster.tar");
     succeeds(&user, &["cluster", "backup", "-q", "--file", backup.to_str().unwrap()]);
 
@@ -89,12 +92,38 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     assert_eq!(rows(&user, "site", "fish"), "100");
     assert_eq!(succeeds(&user, &["-a", "site", "env", "get", "COLOUR"]).text(), "red\n");
     wait_for_page(&platform, "since.demo.localhost", "since");
+    no_live_data_was_lost(&user, &site, &restored.stderr);
     // The repository was restored too, so this push resends the later commits.
     site.commit("index.html", "after\n");
-    site.run("git push -q flynn main");
+    site.run("flynn deployment min-uptime 0; git push -q flynn main");
     platform.wait_for_response("site", "after", CHANGE_TIMEOUT).unwrap();
 
+    another_team_has_taken_the_name(&site, &backup);
     into_another_cluster(&backup, &site);
+}
+
+fn no_live_data_was_lost(user: &User<'_>, site: &Repository<'_>, output: &str) {
+    assert_contains(output, &["BIRDS STAYS as it is", "use it: aviary", "stays attached as OLD_"]);
+    assert_eq!(rows(user, "aviary", "wrens"), "0");
+    site.run("flynn pg psql --resource BIRDS -- -c 'TABLE wrens'");
+
+    // The interrupted restore may have left a second replaced database.
+    let old_rows = site.run(
+        "for old in $(flynn resource -w | grep -oE 'OLD_[0-9A-F]{8}' | sort -u); do
+           flynn pg psql --resource $old -- -Atc 'SELECT tablename FROM pg_tables WHERE tableowner = user'
+         done",
+    );
+    assert_contains(&old_rows, &["birds"]);
+    assert_eq!(site.run("flynn env get QUEUE"), site.run("flynn env get DATABASE_URL"));
+}
+
+fn another_team_has_taken_the_name(site: &Repository<'_>, backup: &Path) {
+    site.run("flynn delete -y -r ''; flynn team create other; flynn create -r '' --team other site");
+
+    let refused = site.refused(&format!("flynn cluster restore -q -y --file {}", backup.display()));
+    assert_contains(&refused, &["site is REFUSED", "another team (other)", "--app site --as NAME"]);
+    let namesake = site.run("flynn -a site resource; flynn -a site cron; flynn -a site route");
+    assert!(["postgres", "echo report", "www.site.test"].iter().all(|text| !namesake.contains(text)), "{namesake}");
 }
 
 fn a_backup_for_a_recipient_needs_its_key(platform: &Platform, user: &User<'_>) {
@@ -110,10 +139,10 @@ fn a_backup_for_a_recipient_needs_its_key(platform: &Platform, user: &User<'_>) 
     assert_contains(&checked.stderr, &["This is a complete backup"]);
 }
 
-/// Changes every part of the app, and creates another app that is not in the backup.
+/// Changes every part of the app, and creates other apps that are not in the backup. One of them shares a database.
 fn everything_changes(platform: &Platform, user: &User<'_>, site: &Repository<'_>) {
     site.commit("index.html", "changed\n");
-    site.run("git push -q flynn main");
+    site.run("flynn deployment min-uptime 0; git push -q flynn main");
     site.run("flynn pg psql -- -qc 'DROP TABLE fish' -c 'CREATE TABLE birds ()'");
     succeeds(user, &["-a", "site", "env", "set", "COLOUR=blue"]);
     succeeds(user, &["-a", "site", "scale", "web=1"]);
@@ -124,6 +153,8 @@ fn everything_changes(platform: &Platform, user: &User<'_>, site: &Repository<'_
     let since = Repository::new(platform, user, "since");
     since.commit("index.html", "since\n");
     since.run("flynn create since; git push -q flynn main");
+    site.run("flynn create -r '' --team web aviary; flynn -a aviary resource attach site/BIRDS");
+    site.run("flynn -a aviary pg psql -- -qc 'CREATE TABLE wrens ()'");
     wait_for_page(platform, "site.demo.localhost", "changed");
 }
 
@@ -187,7 +218,7 @@ fn into_another_cluster(backup: &Path, site: &Repository<'_>) {
     moved.run("flynn pg psql --resource BIRDS -- -c 'TABLE owls'");
     assert_contains(&fetch(&platform, "staff.site.test").unwrap_err(), &["401"]);
     moved.commit("index.html", "moved\n");
-    moved.run("git push -q flynn main");
+    moved.run("flynn deployment min-uptime 0; git push -q flynn main");
     wait_for_page(&platform, "site.other.localhost", "moved");
     assert_eq!(rows(&user, "site", "fish"), "100");
 }

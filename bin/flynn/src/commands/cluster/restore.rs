@@ -281,9 +281,15 @@ fn describe_plan(plan: &Plan) -> String {
             RestoreAction::Created => "is new here".to_owned(),
             RestoreAction::Replaced => format!("REPLACES the app{data}"),
             RestoreAction::Finished => format!("REPLACES the app{data}, which an earlier restore has left unfinished"),
-            RestoreAction::LeftOut => "is left out: the cluster itself has an app of this name".to_owned(),
+            RestoreAction::LeftOut => match &app.refusal {
+                Some(reason) => format!("is REFUSED: {reason}."),
+                None => "is left out: the cluster itself has an app of this name".to_owned(),
+            },
         };
         text.push_str(&format!("  {} {description}\n", app.name));
+        for detail in &app.details {
+            text.push_str(&format!("      {detail}\n"));
+        }
     }
     text.push_str("All other apps stay, and so do the cluster's own domain, keys and certificate.");
     text

@@ -1,0 +1,304 @@
+use flynn_backup::restore::{LOADING_VARIABLE, RestoreAction};
+use flynn_types::access::AppAccess;
+use flynn_types::backup::SavedVolume;
+use flynn_types::controller::{App, Resource, ResourceAttachment, app_meta};
+use flynn_types::deleted::DeletedObject;
+use flynn_types::engine::InstanceName;
+use flynn_types::operation::former_name;
+
+use super::*;
+
+/// The backup has the app `shop` of the team `web`, with the id 1 and the database `db`. The cluster has only the teams.
+struct Case {
+    saved: Vec<SavedApp>,
+    saved_teams: BTreeMap<String, String>,
+    live: LiveCluster,
+    is_copy: bool,
+}
+
+/// Changes the default case.
+type Change = fn(&mut Case);
+
+fn ids() -> Ids {
+    Ids("key".into())
+}
+
+fn teams(teams: &[(&str, &str)]) -> BTreeMap<String, String> {
+    teams.iter().map(|(name, id)| ((*name).to_owned(), (*id).to_owned())).collect()
+}
+
+fn main(id: &str) -> ResourceAttachment {
+    let external_id = format!("/instances/flynn-postgres-17/{id}:{id}");
+    let resource = Resource { id: id.to_owned(), external_id, ..Resource::default() };
+    ResourceAttachment { resource, provider_name: "postgres".to_owned(), name: String::new(), is_main: true }
+}
+
+fn former(id: &str) -> ResourceAttachment {
+    ResourceAttachment { name: former_name(id), is_main: false, ..main(id) }
+}
+
+impl Case {
+    fn new(change: Change) -> Self {
+        let saved_teams = teams(&[("default", "d"), ("web", "w"), ("other", "o")]);
+        let live = LiveCluster { teams: saved_teams.clone(), ..LiveCluster::default() };
+        let mut case = Self { saved: Vec::new(), saved_teams, live, is_copy: false };
+        case.save("1", "shop", &[main("db")]);
+        change(&mut case);
+        case
+    }
+
+    fn save(&mut self, id: &str, name: &str, attachments: &[ResourceAttachment]) {
+        let app = App { id: id.to_owned(), name: name.to_owned(), ..App::default() };
+        let access = AppAccess { team: "web".to_owned(), ..AppAccess::default() };
+        self.saved.push(SavedApp { app, access, attachments: attachments.to_vec(), ..SavedApp::default() });
+    }
+
+    fn add(&mut self, id: &str, name: &str, team: &str, attachments: &[ResourceAttachment]) -> &mut Self {
+        let app = App { id: id.to_owned(), name: name.to_owned(), ..App::default() };
+        self.live.apps.push(LiveApp { app, team: team.to_owned(), attachments: attachments.to_vec() });
+
+        for ResourceAttachment { resource, .. } in attachments {
+            match self.live.resources.iter_mut().find(|it| it.id == resource.id) {
+                Some(known) => known.apps.push(id.to_owned()),
+                None => self.live.resources.push(Resource { apps: vec![id.to_owned()], ..resource.clone() }),
+            }
+        }
+        for attachment in self.live.apps.iter_mut().flat_map(|app| &mut app.attachments) {
+            attachment.resource =
+                self.live.resources.iter().find(|it| it.id == attachment.resource.id).unwrap().clone();
+        }
+        self
+    }
+
+    fn own(&mut self, attachments: &[ResourceAttachment]) -> &mut Self {
+        self.add("1", "shop", "web", attachments)
+    }
+
+    fn newer(&mut self, attachments: &[ResourceAttachment]) -> &mut Self {
+        self.add("7", "newer", "web", attachments)
+    }
+
+    fn namesake(&mut self, team: &str) -> &mut Self {
+        self.add("9", "shop", team, &[])
+    }
+
+    fn meta(&mut self, key: &str, value: &str) -> &mut Self {
+        self.live.apps[0].app.meta.insert(key.to_owned(), value.to_owned());
+        self
+    }
+
+    fn delete(&mut self, id: &str, kind: &str) {
+        self.live.deleted.push(DeletedObject { id: id.to_owned(), kind: kind.to_owned(), ..DeletedObject::default() });
+    }
+
+    fn in_another_cluster(&mut self) -> &mut Self {
+        self.live.teams = teams(&[("default", "x"), ("web", "y")]);
+        self
+    }
+
+    fn with_name_of_team_taken(&mut self) -> &mut Self {
+        self.live.teams.insert("web".to_owned(), "later".to_owned());
+        self
+    }
+
+    fn in_platform_server(&mut self) -> &mut Self {
+        "/databases/db:db".clone_into(&mut self.saved[0].attachments[0].resource.external_id);
+        self
+    }
+
+    fn copy(&mut self) -> &mut Self {
+        self.is_copy = true;
+        "twin".clone_into(&mut self.saved[0].app.name);
+        self
+    }
+
+    fn with_plan<T>(&self, read: impl FnOnce(&Plan<'_>) -> T) -> T {
+        let app_ids: Vec<_> = self.saved.iter().map(|it| it.app.id.clone()).collect();
+        let backup = Backup { apps: &self.saved, app_ids: &app_ids, teams: &self.saved_teams, is_copy: self.is_copy };
+        read(&Plan::new(&backup, &self.live, &ids()))
+    }
+
+    fn target(&self) -> String {
+        self.with_plan(|plan| match &plan.apps[0].target {
+            Target::New => format!("new in {}", plan.apps[0].team),
+            Target::Existing(live) => format!("replaces {}", live.app.name),
+            Target::LeftOut => "left out".to_owned(),
+            Target::Refused(reason) => format!("refused: {reason}"),
+        })
+    }
+
+    fn action(&self) -> String {
+        self.with_plan(|plan| match plan.databases.get("db") {
+            Some(DatabaseAction::Stay { resource, users }) => format!("{} stays for {}", resource.id, users.join(",")),
+            Some(action) => format!("{action:?}"),
+            None => "nothing".to_owned(),
+        })
+    }
+}
+
+#[test]
+fn a_restore_finds_its_own_app_and_refuses_all_others() {
+    const OTHER_TEAM: &str = "refused: its name now belongs to an app of another team";
+    let cases: &[(&str, Change, &str)] = &[
+        ("purged", |_| {}, "new in web"),
+        ("unchanged", |it| _ = it.own(&[]), "replaces shop"),
+        ("renamed", |it| _ = it.add("1", "store", "web", &[]).namesake("other"), "replaces store"),
+        ("moved to another team", |it| _ = it.add("1", "shop", "other", &[]), "replaces shop"),
+        ("created again by its team", |it| _ = it.namesake("web"), "replaces shop"),
+        ("name taken by another team", |it| _ = it.namesake("other"), OTHER_TEAM),
+        ("name taken by the platform", |it| _ = it.namesake("").meta(app_meta::SYSTEM, "true"), "left out"),
+        (
+            "restored, renamed and moved",
+            |it| _ = it.add(&ids().of_app("1")[2], "store", "other", &[]),
+            "replaces store",
+        ),
+        (
+            "restored, and the original undeleted",
+            |it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "shop", "web", &[]),
+            "replaces shop",
+        ),
+        (
+            "name taken by another saved app",
+            |it| it.namesake("web").save("9", "blog", &[]),
+            "refused: its name now belongs to an app that has another name",
+        ),
+        ("team's name taken", |it| _ = it.with_name_of_team_taken(), "new in web-w"),
+        ("team's name and app's name taken", |it| _ = it.with_name_of_team_taken().namesake("web"), OTHER_TEAM),
+        ("another cluster", |it| _ = it.in_another_cluster(), "new in web"),
+        ("another cluster's team of that name", |it| _ = it.in_another_cluster().namesake("web"), OTHER_TEAM),
+        ("another cluster's default team", |it| _ = it.in_another_cluster().namesake("default"), OTHER_TEAM),
+        (
+            "both in a default team",
+            |it| it.in_another_cluster().namesake("default").saved[0].access.team = "default".into(),
+            "replaces shop",
+        ),
+        ("a copy", |it| _ = it.own(&[]).copy(), "new in web"),
+        (
+            "a copy onto an app that a developer has marked",
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, "true"),
+            "refused: the app twin exists",
+        ),
+        (
+            "a copy onto an app with the mark of another",
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, &ids().mark("8", "1")),
+            "refused: the app twin exists",
+        ),
+        (
+            "an interrupted copy",
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, &ids().mark("9", "1")),
+            "replaces twin",
+        ),
+        ("no dump", |it| it.saved[0].missing_databases.push("db".into()), "refused: the backup lacks the data"),
+        ("no volume", |it| it.own(&[]).saved[0].missing_volumes.push("/data".into()), "refused: the backup lacks its"),
+        ("no volume, and no app", |it| it.saved[0].missing_volumes.push("/data".into()), "new in web"),
+    ];
+    for (name, change, expected) in cases {
+        let target = Case::new(*change).target();
+        assert!(target.starts_with(expected), "{name}: {target}");
+    }
+}
+
+#[test]
+fn a_restore_overwrites_no_data_that_the_cluster_has() {
+    let cases: &[(&str, Change, &str)] = &[
+        ("purged", |_| {}, "Recreate"),
+        ("attached", |it| _ = it.own(&[main("db")]), "LoadBeside"),
+        ("detached", |it| it.live.resources.push(main("db").resource), "LoadBeside"),
+        ("deleted", |it| it.delete("db", "postgres"), "LoadBeside"),
+        ("deleted with its app", |it| it.delete("1", DeletedObject::APP), "LoadBeside"),
+        ("replaced before", |it| _ = it.own(&[former("db"), main("next")]), "LoadBeside"),
+        (
+            "half loaded by an interrupted restore",
+            |it| {
+                let env = [(LOADING_VARIABLE.to_owned(), "shop".to_owned())].into();
+                it.live.resources.push(Resource { env, ..main("db").resource });
+            },
+            "Recreate",
+        ),
+        (
+            "in a lost instance",
+            |it| it.live.broken_instances.extend(InstanceName::parse("flynn-postgres-17")),
+            "LoadDedicated",
+        ),
+        ("shared with a newer app", |it| _ = it.own(&[main("db")]).newer(&[main("db")]), "db stays for newer"),
+        ("left to a newer app", |it| _ = it.newer(&[main("db")]), "db stays for newer"),
+        (
+            "replaced, and then shared",
+            |it| _ = it.own(&[former("db"), main("next")]).newer(&[former("db"), main("next")]),
+            "next stays for newer",
+        ),
+        (
+            "shared within the restore",
+            |it| it.own(&[main("db")]).newer(&[main("db")]).save("7", "newer", &[main("db")]),
+            "LoadBeside",
+        ),
+        (
+            "shared with a refused app",
+            |it| {
+                it.own(&[main("db")]).newer(&[main("db")]).save("7", "newer", &[main("db")]);
+                it.saved[1].missing_volumes.push("/data".into());
+            },
+            "db stays for newer",
+        ),
+        ("of a refused app", |it| _ = it.namesake("other"), "nothing"),
+        ("copied", |it| _ = it.own(&[main("db")]).copy(), "LoadBeside"),
+        ("copied in another cluster", |it| _ = it.copy(), "LoadBeside"),
+        ("replaced before the backup", |it| it.own(&[former("db")]).saved[0].attachments = vec![former("db")], "Skip"),
+        ("in the platform's server", |it| _ = it.in_platform_server().own(&[main("db")]), "Swap"),
+        ("there, and copied", |it| _ = it.in_platform_server().own(&[main("db")]).copy(), "LoadBeside"),
+        (
+            "there, and shared",
+            |it| _ = it.in_platform_server().own(&[main("db")]).newer(&[main("db")]),
+            "db stays for newer",
+        ),
+        (
+            "there, and kept by another app",
+            |it| _ = it.in_platform_server().own(&[main("db")]).newer(&[former("db")]),
+            "LoadBeside",
+        ),
+    ];
+    for (name, change, expected) in cases {
+        assert_eq!(Case::new(*change).action(), *expected, "{name}");
+    }
+}
+
+#[test]
+fn apps_that_share_databases_switch_together() {
+    let case = Case::new(|it| {
+        it.save("2", "alone", &[main("own")]);
+        it.save("3", "blog", &[main("posts")]);
+        it.save("4", "reports", &[main("db"), main("posts")]);
+    });
+    let names = case.with_plan(|plan| {
+        let groups = plan.groups().into_iter();
+        groups.map(|group| group.iter().map(|it| &*it.saved.app.name).collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
+    });
+    assert_eq!(names, ["alone", "shop blog reports"]);
+}
+
+#[test]
+fn the_plan_names_everything_that_it_replaces_or_spares() {
+    let case = Case::new(|it| {
+        let birds = ResourceAttachment { name: "BIRDS".to_owned(), is_main: false, ..main("birds") };
+        it.add("1", "store", "web", &[main("db"), birds.clone()]).newer(&[main("birds")]);
+        it.saved[0].attachments.push(birds);
+        it.saved[0].volumes.push(SavedVolume {
+            job_type: "web".into(),
+            number: 1,
+            path: "/data".into(),
+            ..SavedVolume::default()
+        });
+    });
+
+    let planned = case.with_plan(|plan| plan.describe(&case.live)).apps.remove(0);
+    assert_eq!((planned.fate, planned.databases), (RestoreAction::Replaced, 1));
+    assert_eq!(
+        planned.details,
+        [
+            "The app is now called store, and keeps that name.",
+            "The postgres database is replaced by a new one, with another URL. The resource db keeps its data, and stays attached as OLD_DB.",
+            "The postgres database BIRDS STAYS as it is, because apps outside this restore use it: newer.",
+            "The volume at /data of web.1 is replaced. Its present files stay in a detached volume.",
+        ]
+    );
+}
