@@ -1,7 +1,8 @@
-//! Stops what was deleted, and deletes its data after a week, or as soon as a disk is nearly full.
+//! Stops what was deleted, and deletes its data after a week, or earlier if a disk that holds the data is nearly full.
 
 use std::time::Duration;
 
+use chrono::TimeDelta;
 use flynn_background::Outcome;
 use flynn_core::ApiState;
 use flynn_core::artifacts::unused_files;
@@ -23,6 +24,8 @@ use uuid::Uuid;
 const PASS_INTERVAL: Duration = Duration::from_secs(30);
 /// Also gives a purge the time to free its space, before the next object is given up.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// A mistaken deletion is usually noticed within a day. People who need the space sooner can purge by hand.
+const MIN_AGE_FOR_EARLY_PURGE: TimeDelta = TimeDelta::days(1);
 
 pub(crate) fn task(api: &ApiState) -> flynn_background::Task {
     flynn_background::Task::new("deletions", PASS_INTERVAL, api.clone(), pass)
@@ -43,10 +46,15 @@ async fn pass(api: ApiState) -> Result<Outcome> {
 }
 
 async fn give_up_oldest_if_full(api: &ApiState) -> Result<bool> {
-    let Some(oldest) = store::deleted::list(&mut *api.sql().await?).await?.pop() else { return Ok(false) };
-    if !api.mode.is_cluster() || hosts::disk_space(api).await?.values().all(|disk| disk.used == 0 || disk.spare() > 0) {
+    if !api.mode.is_cluster() || store::deleted::list(&mut *api.sql().await?).await?.is_empty() {
         return Ok(false);
     }
+
+    let mut disks = hosts::disk_space(api).await?;
+    disks.retain(|_, disk| disk.used > 0 && disk.spare() == 0);
+    let full_hosts: Vec<String> = disks.into_keys().collect();
+    let oldest = store::deleted::oldest_on_hosts(&mut *api.sql().await?, &full_hosts, MIN_AGE_FOR_EARLY_PURGE).await?;
+    let Some(oldest) = oldest else { return Ok(false) };
 
     let (kind, app) = (&oldest.object.kind, &oldest.object.app);
     let description = if oldest.is_app() { format!("app {app}") } else { format!("{kind} resource of {app}") };

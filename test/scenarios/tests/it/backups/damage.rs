@@ -18,12 +18,20 @@ fn wait_for_mail(shell: &Repository<'_>, text: &str) {
 
 fn a_full_disk_skips_the_backup_and_purges(platform: &Platform, shop: &Repository<'_>) {
     let state = platform.cluster.host(0).dir().join("state").display().to_string();
-    shop.run(&format!("flynn create -r '' gone; flynn -a gone delete -y; cd {state}; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 300000000)) filler"));
+    shop.run(
+        "for app in empty gone recent; do flynn create -r '' $app; done
+        for app in gone recent; do flynn -a $app resource add postgres; done
+        flynn -a empty delete -y; flynn -a gone delete -y",
+    );
+    psql(shop, "controller", "UPDATE deleted_objects SET deleted_at = deleted_at - interval '2 days'");
+    shop.run(&format!("flynn -a recent delete -y; cd {state}; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 300000000)) filler"));
 
     assert_contains(&shop.refused("flynn backup run"), &["is not good (skipped)", "a tenth of a disk"]);
     wait_for_mail(shop, "The last backup is not good");
     wait_for_mail(shop, "The deleted app gone was purged early");
     assert_contains(&shop.refused("flynn undelete gone"), &["is not among"]);
+    // The older app has no data on the full disk, and the other one was deleted too recently.
+    shop.run("flynn undelete empty; flynn undelete recent");
     shop.run(&format!("rm {state}/filler; flynn backup download -q --file local.tar"));
 }
 
