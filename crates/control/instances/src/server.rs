@@ -98,6 +98,10 @@ async fn first_release(
     release.env.extend(options.cache.then(|| ("CACHE".to_owned(), "true".to_owned())));
     release.env.extend((!engine.can_share).then(|| (engine.password_variable.to_owned(), password.to_owned())));
 
+    // The operator's verdict on the hosts' kernel also holds for dedicated servers, and for those that prove backups.
+    let shared = release_of(sql, &InstanceName { dedicated: None, ..name }.to_string()).await?;
+    release.env.extend(shared.env.into_iter().filter(|(name, _)| name == "SKIP_KERNEL_CHECK"));
+
     if engine.provider == PLATFORM_SERVER {
         // The limits that the operator has set for apps hold in the new server too.
         for (name, value) in

@@ -14,8 +14,8 @@ use flynn_types::controller::Resource;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
 use flynn_types::error::ApiError;
-use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt as _};
 use sqlx::PgConnection;
 
 use crate::cluster::{random_name, request_error};
@@ -111,7 +111,7 @@ pub async fn create_as(
         let Some(dump) = dump else { return Ok(()) };
 
         let (dump, limits) = dump.await?;
-        load(&tenant, &password, dump).await?;
+        load(&tenant, id.instance.engine, &password, dump).await?;
         tenant.set_limits(&limits).await.map(drop).map_err(request_error)
     };
     let created = tokio::select! {
@@ -125,8 +125,17 @@ pub async fn create_as(
     created.map(|()| Resource { external_id: id.to_string(), env: id.variables(&password), ..Resource::default() })
 }
 
+/// Loads a dump, and leaves the tenant without limits on its size. Proofs and restores all load in this way.
+///
 /// Fails with the reason of the dump's source, if that is what has failed.
-pub async fn load(tenant: &TenantClient, password: &str, dump: Chunks) -> Result<()> {
+pub async fn load(tenant: &TenantClient, engine: &Engine, password: &str, dump: Chunks) -> Result<()> {
+    // The original may have had higher limits than the server's defaults, and building its indexes needs temporary files.
+    if engine.can_share {
+        let mut unlimited = DatabaseLimits::default();
+        (unlimited.size_bytes, unlimited.temp_bytes) = (Some(0), Some(0));
+        tenant.set_limits(&unlimited).await.map_err(request_error)?;
+    }
+
     let (dump, source) = Watched::of(dump);
     source.explain(tenant.load(password, dump).await.map_err(request_error))
 }
@@ -170,13 +179,12 @@ pub(crate) async fn restore(
 
     // Until the data is complete, another password keeps the app from using half of it.
     let interim = if engine.can_share { random_name() } else { password.clone() };
-    let steps = async {
-        tenant.remove().await?;
-        tenant.ensure(&interim).await?;
-        tenant.load(&interim, dump).await?;
-        tenant.ensure(password).await
-    };
-    steps.await.map_err(request_error)?;
+    tenant.remove().await.map_err(request_error)?;
+    tenant.ensure(&interim).await.map_err(request_error)?;
+    load(&tenant, engine, &interim, dump.boxed()).await?;
+    tenant.ensure(password).await.map_err(request_error)?;
+    tenant.set_limits(&DatabaseLimits::default()).await.map_err(request_error)?;
+
     api.wakeups.instances.wake();
     Ok(())
 }
