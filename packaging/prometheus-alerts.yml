@@ -42,3 +42,8 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations: {summary: "There is no backup from the last two days"}
+      - alert: FlynnBackupCopyFailed
+        expr: flynn_failed_backup_copies > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations: {summary: "The last backup of a database or a volume is not good"}

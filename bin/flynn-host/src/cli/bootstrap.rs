@@ -10,7 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_bootstrap::{Format, Manifest, Options, Report, STANDARD_MANIFEST};
-use flynn_destination::{Bucket, names, streams};
+use flynn_destination::streams::{self, Chunks};
+use flynn_destination::{Bucket, host_folder};
 use flynn_types::backup::Destination;
 
 use super::cluster::connect;
@@ -118,12 +119,24 @@ impl Bootstrap {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Fetches and decrypts the backup if it is at a destination.
+    /// Joins the files of a stored backup into one. Returns `None` if the backup is one file already.
     async fn download(&self) -> anyhow::Result<Option<File>> {
+        let Some(archive) = self.stored_backup().await? else { return Ok(None) };
+
+        let folder = std::path::absolute(&self.state)?.with_file_name("");
+        std::fs::create_dir_all(&folder)?;
+        let mut file = tempfile::tempfile_in(folder)?;
+        let copying = streams::consume(archive, |archive| std::io::copy(archive, &mut file).map(|_| file));
+        Ok(Some(copying.await.context("read the backup")?))
+    }
+
+    async fn stored_backup(&self) -> anyhow::Result<Option<Chunks>> {
         let Some(url) = self.from_backup.as_deref().and_then(Path::to_str).filter(|text| text.contains("://")) else {
             anyhow::ensure!(self.backup_id.is_none(), "--backup-id needs the URL of a destination instead of a file");
-            return Ok(None);
+            let Some(path) = &self.from_backup else { return Ok(None) };
+            return host_folder::whole_backup(path).with_context(|| format!("read {}", path.display()));
         };
+
         let key_file = self.identity.as_ref().context("name the file with the destination's key by --identity")?;
         let key = std::fs::read(key_file).with_context(|| format!("read {}", key_file.display()))?;
         let bucket = Bucket::open(&Destination::from_vars(url, flynn_text::decode(&key)?.to_string().into(), var))?;
@@ -133,13 +146,8 @@ impl Bootstrap {
         };
 
         let _ = writeln!(std::io::stderr(), "Downloading the backup {id}...");
-        let folder = std::path::absolute(&self.state)?.with_file_name("");
-        std::fs::create_dir_all(&folder)?;
-        let mut file = tempfile::tempfile_in(folder)?;
-        let copying = streams::consume(bucket.read(&names::archive(&id)).await?, |archive| {
-            std::io::copy(archive, &mut file).map(|_| file)
-        });
-        Ok(Some(copying.await.with_context(|| format!("read the backup {id}"))?))
+        let archive = bucket.whole_backup(&id, self.backup_id.is_some()).await;
+        Ok(Some(archive.with_context(|| format!("read the backup {id}"))?))
     }
 
     fn min_hosts(&self) -> anyhow::Result<usize> {

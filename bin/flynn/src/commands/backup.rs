@@ -1,12 +1,13 @@
 //! `flynn backup`
 
 mod configure;
+mod copies;
 pub(super) mod download;
 
 use std::time::Duration;
 
 use flynn_controller_client::Client;
-use flynn_types::backup::{BackupOptions, BackupOverview, BackupState, LATEST};
+use flynn_types::backup::{BackupOptions, BackupOverview, BackupState, CopyState, LATEST};
 use flynn_types::resource::{ResourceType, format_value};
 use tokio::time::Instant;
 
@@ -18,15 +19,17 @@ use crate::usage::Arguments;
 use crate::{output, times};
 
 pub(super) const HELP: &str = "usage: flynn backup [--json]
-       flynn backup configure [--destination <url>] [--key-file <file>] [--schedule <cron>]
-         [--time-zone <zone>] [--daily <n>] [--weekly <n>] [--monthly <n>]
+       flynn backup configure [--destination <url>] [--key-file <file>] [--replace-key]
+         [--schedule <cron>] [--time-zone <zone>] [--daily <n>] [--weekly <n>] [--monthly <n>]
+       flynn backup copies [--json]
        flynn backup run [--no-volumes]
        flynn backup download [-q] [--file <file>] [<id>]
 
 Show and set up the backups that the cluster makes by itself
 
-The cluster reads each backup back and restores its databases into scratch servers. Only then is
-the backup good. Without a destination, the last three stay on the hosts.
+A backup makes a copy of each database and each volume, which `copies` lists. The cluster reads
+each copy back and restores it into a scratch server. Only then is the copy good. Without a
+destination, the last three copies stay on the hosts.
 
 `configure` changes only the settings that you name. It takes the credentials of a destination
 from your environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and S3_REGION or S3_ENDPOINT;
@@ -38,6 +41,7 @@ With -a, the command lists the backups of one app, for `resource restore` and `v
 Options:
   --destination=<url>  s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, az://CONTAINER/FOLDER, or none
   --key-file=<file>    the key that encrypts the backups there; it is created if it is missing
+  --replace-key        accept a key that does not open the backups which are already there
   --schedule=<cron>    five fields such as '0 3 * * *', or off
   --time-zone=<zone>   of the schedule, such as Europe/Berlin
   --daily=<n>          how many daily backups the destination keeps
@@ -55,6 +59,10 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let controller = context.controller().await?;
+    if arguments.command() == ["copies"] {
+        let app = if context.has_app_option() { Some(context.app()?) } else { None };
+        return copies::list(&controller, app, arguments.has("--json")).await;
+    }
     if context.has_app_option() {
         if !arguments.command().is_empty() {
             return Err(Failure::new("this concerns the backups of all apps: type it without -a"));
@@ -77,7 +85,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             target.commit()
         }
         _ if arguments.has("--json") => output::print_json(&present),
-        _ => print_settings(&present).and_then(|()| print_backups(present)),
+        _ => {
+            print_settings(&present)?;
+            print_backups(present, &copies::missing_backups(&controller).await?)
+        }
     }
 }
 
@@ -115,7 +126,7 @@ fn print_settings(overview: &BackupOverview) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_backups(overview: BackupOverview) -> Result<(), Failure> {
+fn print_backups(overview: BackupOverview, missing: &[String]) -> Result<(), Failure> {
     for warning in &overview.warnings {
         output::print_line(&format!("warning: {}\n  to fix it: {}", warning.problem, warning.remedy))?;
     }
@@ -124,7 +135,8 @@ fn print_backups(overview: BackupOverview) -> Result<(), Failure> {
     let mut table = Table::with_header(["ID", "STATE", "SIZE", "PLACE"]);
     for backup in overview.backups {
         let size = format_value(ResourceType::Memory, backup.size_bytes.cast_signed());
-        table.row([backup.id, backup.state.to_string(), size, backup.place].map(Cell::from));
+        let state = if missing.contains(&backup.id) { CopyState::Missing.as_str() } else { backup.state.as_str() };
+        table.row([backup.id, state.to_owned(), size, backup.place].map(Cell::from));
     }
     output::print_line("").and_then(|()| table.print())
 }
@@ -142,7 +154,10 @@ async fn list_of_app(controller: &Client, app: &str, as_json: bool) -> Result<()
                 .map(Cell::from),
         );
     }
-    table.print()
+    table.print()?;
+
+    copies::print_problems(&controller.app_backup_copies(app).await?.unwrap_or_default());
+    Ok(())
 }
 
 async fn make(controller: &Client, options: BackupOptions) -> Result<(), Failure> {
@@ -168,6 +183,7 @@ async fn make(controller: &Client, options: BackupOptions) -> Result<(), Failure
     if backup.state != BackupState::Good {
         return Err(Failure::new(format!("the backup {} is not good ({}): {}", backup.id, backup.state, backup.error)));
     }
+    copies::check_all_good(controller, &backup.id).await?;
     output::message("The backup is good.");
     output::print_line(&backup.id)
 }

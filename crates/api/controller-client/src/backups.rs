@@ -5,7 +5,8 @@ use std::io;
 use bytes::Bytes;
 use flynn_http_client::{ClientError, Download, path_segment, with_query};
 use flynn_types::backup::{
-    AppBackup, BackupOptions, BackupOverview, BackupSettings, SavedVolume, StoredBackup, TimeRange,
+    AppBackup, ArchiveFilter, BackupCopy, BackupOptions, BackupOverview, BackupSettings, CopyFilter, SavedVolume,
+    SettingsOptions, StoredBackup, TimeRange,
 };
 use flynn_types::controller::Volume;
 use futures_util::Stream;
@@ -26,6 +27,24 @@ impl Client {
         self.http.put_json(Method::PUT, "/backup-settings", settings).await
     }
 
+    pub async fn configure_backups_with(
+        &self,
+        settings: &BackupSettings,
+        options: SettingsOptions,
+    ) -> Result<(), ClientError> {
+        self.http.put_json(Method::PUT, &with_query("/backup-settings", &options), settings).await
+    }
+
+    /// Returns the copies of all items, newest first. Returns `None` for an older cluster.
+    pub async fn backup_copies(&self, filter: &CopyFilter) -> Result<Option<Vec<BackupCopy>>, ClientError> {
+        optional(self.http.get_json(&with_query("/backup-copies", filter)).await)
+    }
+
+    /// Returns the copies of an app's databases and volumes, newest first. Returns `None` for an older cluster.
+    pub async fn app_backup_copies(&self, app: &str) -> Result<Option<Vec<BackupCopy>>, ClientError> {
+        optional(self.http.get_json(&app_path(app, &["backup-copies"])).await)
+    }
+
     /// Has a backup stored and proven in the background.
     pub async fn start_backup(&self, options: BackupOptions) -> Result<StoredBackup, ClientError> {
         self.http.send_json(Method::POST, &with_query("/backups", &options), &()).await
@@ -40,6 +59,14 @@ impl Client {
     /// Streams a stored backup, decrypted.
     pub async fn stored_archive(&self, id: &str) -> Result<Download, ClientError> {
         self.http.open(&format!("/backups/{}/archive", path_segment(id)), &HeaderMap::new()).await
+    }
+
+    /// Like [`Client::stored_archive`], but may leave out the databases and volumes of other apps.
+    pub async fn stored_archive_of_app(&self, id: &str, app: &str) -> Result<Download, ClientError> {
+        let mut filter = ArchiveFilter::default();
+        filter.app = Some(app.to_owned());
+        let path = with_query(&format!("/backups/{}/archive", path_segment(id)), &filter);
+        self.http.open(&path, &HeaderMap::new()).await
     }
 
     /// Starts the apps that a bootstrap has kept stopped until their data was back.

@@ -30,6 +30,11 @@ impl Client {
         self.for_transfer().open(&files_path(id), &HeaderMap::new()).await
     }
 
+    /// Like [`Client::export_volume`], but the request or its stream fails unless all files are from one moment.
+    pub async fn export_volume_exactly(&self, id: &str) -> Result<Download, ClientError> {
+        self.for_transfer().open(&format!("{}?exact=true", files_path(id)), &HeaderMap::new()).await
+    }
+
     /// Fills a new volume.
     pub async fn import_volume(
         &self,

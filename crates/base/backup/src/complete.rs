@@ -1,20 +1,44 @@
 //! The layout of a backup that holds volumes and network rules too, and is written in one pass.
 //!
 //! Its members are [`APPS`], [`PLATFORM`], one for each database in an instance, one for each volume, and [`CONTENTS`].
+//!
+//! A backup that the cluster stores has [`ITEMS`] instead of the databases and volumes, because each of those has a file of its
+//! own. `flynn-destination` joins these files into this layout again.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use flynn_archive::parts::{self, Event};
-use flynn_types::backup::{Contents, SavedDatabase, SavedVolume};
+use flynn_types::backup::{Contents, ItemKind, SavedDatabase, SavedVolume};
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::APPS;
 
 /// The dump of the platform's server. Earlier releases look for another name, so they refuse the whole backup.
 pub const PLATFORM: &str = "platform.sql.gz";
 pub const CONTENTS: &str = "contents.json";
+/// A list of [`ListedItem`]. Earlier releases refuse a backup with this member, so they cannot take it for a whole one.
+pub const ITEMS: &str = "items.json";
 /// With this variable, our `pg_dumpall` leaves the databases in instances to their own members.
 pub const WITHOUT_INSTANCES: &str = "BACKUP_WITHOUT_INSTANCES";
+
+/// A database or a volume that belongs to a stored backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListedItem {
+    /// The id of the resource or of the volume.
+    pub id: String,
+    pub kind: ItemKind,
+    pub description: String,
+    /// The names of the apps that use it.
+    pub apps: Vec<String>,
+}
+
+/// Returns the names of the members that hold databases and volumes.
+pub fn data_members(contents: &Contents) -> impl Iterator<Item = String> {
+    let databases = contents.databases.iter().filter_map(SavedDatabase::member);
+    databases.chain(contents.volumes.iter().map(SavedVolume::member))
+}
 
 /// Reads a backup to its end. Fails unless it has all its members as they were written.
 pub fn verify(input: impl Read, mut note: impl FnMut(&str)) -> io::Result<Contents> {
@@ -37,13 +61,16 @@ pub fn verify(input: impl Read, mut note: impl FnMut(&str)) -> io::Result<Conten
 /// Fails unless `members` are exactly those of the contents.
 pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Result<()> {
     let mut expected = BTreeSet::from([APPS, PLATFORM, CONTENTS].map(str::to_owned));
-    expected.extend(contents.databases.iter().filter_map(SavedDatabase::member));
-    expected.extend(contents.volumes.iter().map(SavedVolume::member));
+    expected.extend(data_members(contents));
 
     if let Some(name) = expected.difference(members).next() {
         return Err(io::Error::other(format!("the backup lacks {name}")));
     }
     match members.difference(&expected).next() {
+        Some(name) if name == ITEMS => Err(io::Error::other(
+            "this file has only the platform: get the whole backup with `flynn backup download`, \
+             or give the URL of its destination to `flynn-host bootstrap --from-backup`",
+        )),
         Some(name) => Err(io::Error::other(format!("only a newer version can restore the backup's {name}"))),
         None => Ok(()),
     }

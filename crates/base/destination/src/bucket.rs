@@ -1,5 +1,6 @@
 //! Writes, reads and deletes the encrypted objects of a destination.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use tokio::io::AsyncWriteExt as _;
 
+use crate::copies::{self, Candidate, ItemData};
 use crate::streams::{self, Chunks};
 use crate::{names, providers};
 
@@ -71,9 +73,16 @@ impl Bucket {
     }
 
     /// Fetches range by range, so the reader may pause for as long as it likes.
+    ///
+    /// Fails with [`io::ErrorKind::NotFound`] if there is no such object.
     pub async fn read(&self, name: &str) -> io::Result<Chunks> {
         let (store, path, key) = (self.store.clone(), Path::from(name), self.key.clone());
-        let size = store.head(&path).await.map_err(store_error)?.size;
+        let size = match store.head(&path).await {
+            Err(object_store::Error::NotFound { .. }) => {
+                return Err(io::Error::new(io::ErrorKind::NotFound, format!("the destination has no file {name}")));
+            }
+            found => found.map_err(store_error)?.size,
+        };
         let encrypted = streams::from_task(|output| async move {
             for start in (0..size).step_by(MIN_PART_BYTES as usize) {
                 let part =
@@ -93,13 +102,47 @@ impl Bucket {
         }
     }
 
+    async fn list(&self, folder: &str) -> io::Result<BTreeSet<String>> {
+        let objects = self.store.list(Some(&folder.into()));
+        objects.map_ok(|object| object.location.to_string()).try_collect().await.map_err(store_error)
+    }
+
+    /// Returns the names of all objects of backups and copies.
+    pub async fn list_backups_and_copies(&self) -> io::Result<BTreeSet<String>> {
+        let mut listing = self.list(names::FOLDER).await?;
+        listing.append(&mut self.list(names::ITEMS_FOLDER).await?);
+        Ok(listing)
+    }
+
     async fn good_backups(&self) -> io::Result<Vec<String>> {
-        let objects: Vec<_> = self.store.list(Some(&names::FOLDER.into())).try_collect().await.map_err(store_error)?;
-        Ok(objects
-            .iter()
-            .filter_map(|object| object.location.filename()?.strip_suffix(names::GOOD_SUFFIX))
-            .map(str::to_owned)
-            .collect())
+        Ok(names::good_backups(&self.list(names::FOLDER).await?))
+    }
+
+    /// Returns whether the newest good backup was encrypted with another key than ours.
+    pub async fn has_other_key(&self) -> io::Result<bool> {
+        let Some(newest) = self.good_backups().await?.pop() else { return Ok(false) };
+        let outcome = self.read(&names::proof(&newest)).await?.try_collect::<Vec<_>>().await;
+        Ok(outcome.is_err_and(|err| err.kind() == io::ErrorKind::PermissionDenied))
+    }
+
+    /// Returns a backup with the copies of all its items, from nothing but the bucket.
+    ///
+    /// Unless somebody has named the backup, each item gets its newest usable copy, even if that is newer than the backup.
+    pub async fn whole_backup(&self, id: &str, is_named: bool) -> io::Result<Chunks> {
+        let archive = self.read(&names::archive(id)).await?;
+        let (bucket, id) = (self.clone(), id.to_owned());
+        Ok(copies::assemble(id.clone(), archive, None, move |item| {
+            bucket.clone().open_copy(id.clone(), is_named, item)
+        }))
+    }
+
+    async fn open_copy(self, id: String, is_named: bool, item: String) -> io::Result<Option<(Candidate, ItemData)>> {
+        let listing = self.list(&format!("{}/{item}", names::ITEMS_FOLDER)).await?;
+        let candidates = names::candidates(&listing, &id, &item);
+        let Some(chosen) = copies::choose(candidates, is_named.then_some(&id)) else { return Ok(None) };
+
+        let archive = self.read(&names::copy(&chosen.backup, &item)).await?;
+        Ok(Some((chosen, ItemData::from_archive(archive).await?)))
     }
 
     /// Returns the id of the newest backup that has passed its proof.

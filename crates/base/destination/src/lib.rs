@@ -1,14 +1,21 @@
 //! The place outside of a cluster where its backups are: a folder in a bucket of S3, Google or Azure.
 //!
-//! [`Bucket`] reads and writes it, and [`streams`] connects it to code that blocks, such as compression.
+//! [`Bucket`] reads and writes it, and [`streams`] connects it to code that blocks, such as compression. Each database and each
+//! volume has files of its own there, which [`names`] lists. [`copies`] joins them into one backup again.
 //!
 //! **Invariant:** everything in the bucket is encrypted and authenticated.
 //! **Invariant:** an object appears only when its stream has ended without an error.
+//! **Invariant:** the names of the objects are enough to find the newest usable copy of every item.
 #![forbid(unsafe_code)]
 
 mod bucket;
+pub mod copies;
+pub mod host_folder;
+pub mod members;
 pub mod names;
 mod providers;
 pub mod streams;
+mod writer;
 
 pub use bucket::Bucket;
+pub use writer::ArchiveWriter;

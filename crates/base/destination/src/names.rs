@@ -1,9 +1,21 @@
 //! The names of backups in a bucket, which are all that a lost cluster leaves of their records.
 //!
 //! An id is `TIME-WRITER`, such as `2026-12-28_030000-4f2a9c`. Each cluster, also a restored one, is another writer.
+//!
+//! ```text
+//! backups/ID.tar.age       the platform, and the list of the other items
+//! backups/ID.good          the backup has ended, and the platform has passed its proof
+//! items/ITEM/ID.tar.age    the copy of a database or a volume, by the id of its resource or volume
+//! items/ITEM/ID.unproven   that copy has failed its proof, or is not exact
+//! ```
+
+use std::collections::BTreeSet;
+
+use crate::copies::Candidate;
 
 pub(crate) const FOLDER: &str = "backups";
-pub(crate) const GOOD_SUFFIX: &str = ".good";
+pub(crate) const ITEMS_FOLDER: &str = "items";
+const GOOD_SUFFIX: &str = ".good";
 const ARCHIVE_SUFFIX: &str = ".tar.age";
 
 pub fn archive(id: &str) -> String {
@@ -15,12 +27,53 @@ pub fn proof(id: &str) -> String {
     format!("{FOLDER}/{id}{GOOD_SUFFIX}")
 }
 
+pub fn copy(id: &str, item: &str) -> String {
+    format!("{ITEMS_FOLDER}/{item}/{id}{ARCHIVE_SUFFIX}")
+}
+
+pub fn unproven_mark(id: &str, item: &str) -> String {
+    format!("{ITEMS_FOLDER}/{item}/{id}.unproven")
+}
+
+/// Returns the id under which a host keeps the copy of an item. Hosts have no folders for items.
+pub fn on_host(id: &str, item: &str) -> String {
+    format!("{id}.{item}")
+}
+
+fn id_of(name: &str) -> Option<&str> {
+    name.rsplit('/').next()?.strip_suffix(ARCHIVE_SUFFIX)
+}
+
+fn writer_of(id: &str) -> &str {
+    id.rsplit('-').next().unwrap_or_default()
+}
+
+/// Returns the ids of the backups that have both their archive and their proof, from a listing of [`FOLDER`].
+pub(crate) fn good_backups(listing: &BTreeSet<String>) -> Vec<String> {
+    let ids = listing.iter().filter_map(|name| id_of(name));
+    ids.filter(|id| listing.contains(&proof(id))).map(str::to_owned).collect()
+}
+
+/// Returns the copies in the listing of an item's folder that come from the same cluster as the backup `id`.
+///
+/// A rehearsal has the same items as the real cluster, but not their later data.
+pub(crate) fn candidates(listing: &BTreeSet<String>, id: &str, item: &str) -> Vec<Candidate> {
+    let mut candidates = Vec::new();
+    for backup in listing.iter().filter_map(|name| id_of(name)) {
+        if writer_of(backup) == writer_of(id) {
+            let is_usable = !listing.contains(&unproven_mark(backup, item));
+            candidates.push(Candidate { backup: backup.to_owned(), is_usable });
+        }
+    }
+    candidates
+}
+
 /// Returns the newest id, unless its writer has worked side by side with another one. One of those two clusters is probably a
 /// rehearsal, whose backups lack the real data. The error then has the newest id of each.
 pub(crate) fn newest(mut ids: Vec<String>) -> Result<Option<String>, [String; 2]> {
     ids.sort();
     let Some(newest) = ids.pop() else { return Ok(None) };
-    let has_same_writer = |id: &&String| id.rsplit('-').next() == newest.rsplit('-').next();
+    let has_same_writer = |id: &&String| writer_of(id) == writer_of(&newest);
 
     let mut earlier = ids.iter().rev().skip_while(has_same_writer);
     match earlier.next() {

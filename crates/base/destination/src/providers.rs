@@ -14,8 +14,10 @@ use url::Url;
 
 /// For one part of an upload or download. A part of 8 MiB then needs only 0.2 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// An operator waits for the check of a new destination, and the library would retry for three minutes.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The library counts this from the start of the first attempt, so it must outlast a request that hangs.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * REQUEST_TIMEOUT.as_secs());
+/// The growing delays add up to some seconds, after which a store that refuses every request is reported.
+const MAX_RETRIES: usize = 8;
 
 struct Variables<'a>(&'a Destination);
 
@@ -40,7 +42,7 @@ impl Variables<'_> {
 pub(crate) fn connect(destination: &Destination) -> io::Result<Arc<dyn ObjectStore>> {
     let (location, folder) = locate(destination)?;
     let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT);
-    let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
+    let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, max_retries: MAX_RETRIES, ..RetryConfig::default() };
 
     let client = location.connect(options, retry)?;
     Ok(Arc::new(PrefixStore::new(client.store, folder)))

@@ -46,8 +46,8 @@ async fn each_store_keeps_only_whole_objects_that_only_their_key_opens() {
         let refused = read(&open_with_new_key(&store, scheme), &names::archive("2-a")).await;
         assert_eq!(refused.unwrap_err().to_string(), "it was encrypted with another key");
 
-        bucket.write(&names::proof("1-a"), streams::from_bytes(""), 0).await.unwrap();
-        assert_eq!(bucket.last_good_backup().await.unwrap(), "1-a");
+        bucket.write(&names::proof("2-a"), streams::from_bytes(""), 0).await.unwrap();
+        assert_eq!(bucket.last_good_backup().await.unwrap(), "2-a");
     }
 }
 

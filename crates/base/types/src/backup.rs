@@ -16,7 +16,7 @@ use crate::time::GoTime;
 
 /// An app with the value `false` under this key of its metadata has no volumes in backups.
 pub const BACKUP_VOLUMES_META: &str = "backup.volumes";
-/// Stands for the id of the last good backup.
+/// Stands for the id of the last good backup. For one database or volume, it stands for the newest usable copy of that item.
 pub const LATEST: &str = "latest";
 /// The schedule of a cluster that makes no backups by itself.
 pub const SCHEDULE_OFF: &str = "off";
@@ -212,6 +212,93 @@ pub struct AppBackup {
     /// The ids of the app's present resources that it holds.
     pub resources: Vec<String>,
     pub volumes: Vec<SavedVolume>,
+}
+
+named! {
+    /// The things that a backup saves, proves and keeps each on its own.
+    ItemKind {
+        /// The platform's own databases, with the records of all apps.
+        #[default]
+        Platform = "platform",
+        Database = "database",
+        Volume = "volume",
+    }
+}
+
+named! {
+    CopyState {
+        #[default]
+        Writing = "writing",
+        /// The copy is complete, but its proof has not finished, or could not be carried out.
+        Stored = "stored",
+        Good = "good",
+        /// The copy has failed its proof, or is not exact. Parts of it may restore.
+        Unproven = "unproven",
+        /// Nothing was stored.
+        Failed = "failed",
+        /// The copy's file has vanished from its bucket or host.
+        Missing = "missing",
+    }
+}
+
+impl CopyState {
+    /// Whether [`LATEST`] may stand for a copy in this state.
+    pub fn is_usable(self) -> bool {
+        matches!(self, Self::Stored | Self::Good)
+    }
+
+    /// Whether the copy can be restored by the id of its backup.
+    pub fn has_data(self) -> bool {
+        self.is_usable() || self == Self::Unproven
+    }
+}
+
+/// The copy of one item that one backup has made.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupCopy {
+    /// The id of the backup.
+    pub backup: String,
+    pub kind: ItemKind,
+    /// The id of the resource or of the volume. It is empty for the platform.
+    pub item: String,
+    /// Names the item for people, as in `the postgres resource ID of shop`.
+    pub description: String,
+    pub state: CopyState,
+    pub created_at: GoTime,
+    pub size_bytes: u64,
+    /// The reason why the copy is not good.
+    pub error: String,
+}
+
+/// Chooses the copies of a list.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CopyFilter {
+    /// The id of a backup. Without it, the list has the copies of all backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+}
+
+/// Chooses the databases and volumes that the download of a stored backup holds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ArchiveFilter {
+    /// The name that an app had at the time of the backup. Without it, the download has the data of all apps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<String>,
+}
+
+/// The parameters of a request that changes the settings of backups.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SettingsOptions {
+    /// Accepts a key that does not open the backups that are already at the destination.
+    pub replace_key: bool,
 }
 
 /// A database can be restored to any time in such a range.

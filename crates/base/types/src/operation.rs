@@ -10,6 +10,8 @@ use crate::time::GoTime;
 
 /// The kind of the operation that moves a resource to another server.
 pub const RESOURCE_MOVE: &str = "resource-move";
+/// The kind of the operation that replaces a resource by a copy of its past.
+pub const RESOURCE_RESTORE: &str = "resource-restore";
 /// The key in [`Operation::result`] for the id of a new resource.
 pub const RESULT_RESOURCE: &str = "resource";
 /// The key in [`Operation::result`] for the id of a new release.
@@ -101,4 +103,20 @@ pub struct MoveTarget {
     pub dedicated: bool,
     /// For each peer of such an instance.
     pub memory_bytes: Option<i64>,
+}
+
+/// The past to which a restore goes back. Without either field, that is the resource's newest usable copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestorePoint {
+    /// The id of a stored backup, or `latest`.
+    pub backup: Option<String>,
+    /// A time that the archive of logs covers.
+    pub at: Option<GoTime>,
+}
+
+/// Returns the name under which a resource stays attached after a copy has replaced it.
+pub fn former_name(resource_id: &str) -> String {
+    format!("OLD_{:.8}", resource_id.to_uppercase())
 }

@@ -1,5 +1,6 @@
 //! The endpoints of backups.
 
+mod copies;
 mod legacy;
 mod stored;
 mod volumes;
@@ -7,5 +8,9 @@ mod volumes;
 use flynn_endpoints::Endpoints;
 
 pub fn endpoints() -> Endpoints {
-    Endpoints::new().merge(legacy::endpoints()).merge(stored::endpoints()).merge(volumes::endpoints())
+    Endpoints::new()
+        .merge(legacy::endpoints())
+        .merge(stored::endpoints())
+        .merge(copies::endpoints())
+        .merge(volumes::endpoints())
 }

@@ -3,14 +3,19 @@
 //! # The life of a backup
 //!
 //! ```text
-//! job: pg_dumpall ─┐                        ┌─► client: verifies, writes a file
-//! peers: dumps ────┼─► controller: archive ─┼─► a host's disk ────┐
-//! hosts: volumes ──┘                        └─► age ─► bucket ────┴─► read back ─► scratch servers ─► good
+//! job: pg_dumpall ─┐                ┌─► one archive ─► client: verifies, writes a file
+//! peers: dumps ────┼─► controller ──┼─► a file for each item ─► a host's disk ──┐
+//! hosts: volumes ──┘                └─► a file for each item ─► age ─► bucket ──┴─► read back ─► scratch servers ─► good
 //! primaries: logs, base copies ─► controller ─► age ─► bucket ─► job: replay to a time ─► dump ─► new resource
 //! ```
 //!
-//! `schedule` takes each backup through `archive`, `location`, `proof` and `retention`, and `log_archive` copies the logs. A lock in
-//! the database chooses one controller for each of these two tasks.
+//! An *item* is a database, a volume, or the platform. A stored backup makes one *copy* of each item, which is saved, proven,
+//! kept and reported on its own. The state of the backup is that of the platform's copy. `stored_data` opens a single copy, or
+//! joins the copies into one archive again.
+//!
+//! `schedule` starts each backup, `run` takes it through `items`, `location` and `proof`, and `expiry` applies `retention`.
+//! `log_archive` copies the logs. A lock in the database chooses one controller for each of these two tasks. `audit` notices
+//! files that have vanished.
 //!
 //! Everything streams through the controller, so no other component has the destination's credentials and key. Every way of
 //! restoring one database ends as a dump that a new tenant loads, as a clone does ([`dump_of`]). A bootstrap holds the apps'
@@ -19,26 +24,32 @@
 //! Earlier clients run only `pg_dumpall` in the platform's server. For them, our `pg_dumpall` appends each tenant's dump as rows of
 //! the controller's table `saved_dumps`. After a bootstrap from such a backup, `flynn-instances` loads and deletes those rows.
 //!
-//! **Invariant:** a backup is good only after all of it was read back, and its databases were restored and counted.
-//! **Invariant:** the last good backup is never deleted.
+//! **Invariant:** a copy is good only after all of it was read back, and its databases were restored and counted.
+//! **Invariant:** the failure of one database or volume changes no copy of another item.
+//! **Invariant:** the last good copy of an item is never deleted while the item exists.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod archive;
 mod archived_log;
+mod audit;
+mod copies;
 mod exclusive;
+mod expiry;
 mod failure;
+mod items;
 mod job;
 mod location;
 mod log_archive;
-mod members;
 mod proof;
 mod queries;
 mod retention;
 mod row_counts;
+mod run;
 mod schedule;
 mod source;
+mod stored_data;
 mod system_apps;
 mod tasks;
 mod warnings;

@@ -1,4 +1,8 @@
-//! The two kinds of places where a backup is kept.
+//! The two kinds of places where backups and copies are kept.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use flynn_core::ApiState;
 use flynn_core::hosts::{self, host_error};
@@ -7,11 +11,15 @@ use flynn_destination::{Bucket, names};
 use flynn_instances::Watched;
 use flynn_store::Result;
 use flynn_types::backup::Destination;
+use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::failure;
 
-/// Each backup keeps its own, so it stays readable after a change of destination or key.
+/// The reason of a file that was too large for its host begins with these words.
+pub(crate) const NO_ROOM: &str = "backups may take a tenth of a disk and must leave a tenth free";
+
+/// Each backup and each copy keeps its own, so it stays readable after a change of destination or key.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum BackupLocation {
@@ -19,11 +27,41 @@ pub(crate) enum BackupLocation {
     Bucket(Destination),
 }
 
+/// Names the archive of a stored backup, or the copy of one of its items.
+#[derive(Clone, Copy)]
+pub(crate) struct FileName<'a> {
+    pub(crate) backup: &'a str,
+    pub(crate) item: Option<&'a str>,
+}
+
+impl<'a> FileName<'a> {
+    pub(crate) fn of_backup(backup: &'a str) -> Self {
+        Self { backup, item: None }
+    }
+
+    pub(crate) fn of_copy(backup: &'a str, item: &'a str) -> Self {
+        Self { backup, item: Some(item) }
+    }
+
+    pub(crate) fn in_bucket(self) -> String {
+        self.item.map_or_else(|| names::archive(self.backup), |item| names::copy(self.backup, item))
+    }
+
+    /// A backup is marked when it is good, and a copy when it is not.
+    fn mark(self) -> String {
+        self.item.map_or_else(|| names::proof(self.backup), |item| names::unproven_mark(self.backup, item))
+    }
+
+    fn on_host(self) -> String {
+        self.item.map_or_else(|| self.backup.to_owned(), |item| names::on_host(self.backup, item))
+    }
+}
+
 impl BackupLocation {
-    /// Returns the place for the next backup, and the size that the backup may have there.
-    pub(crate) async fn choose(api: &ApiState, destination: Option<Destination>) -> Result<(Self, u64)> {
+    /// Returns the place for all files of the next backup.
+    pub(crate) async fn choose(api: &ApiState, destination: Option<Destination>) -> Result<Self> {
         if let Some(destination) = destination {
-            return Ok((Self::Bucket(destination), u64::MAX));
+            return Ok(Self::Bucket(destination));
         }
 
         // Hosts of the same size therefore take turns.
@@ -31,8 +69,8 @@ impl BackupLocation {
         for host in hosts::all(api).await? {
             rooms.extend(host.client.room_for_backup().await.ok().map(|bytes| (bytes, host.id)));
         }
-        let (bytes, id) = rooms.into_iter().max().ok_or_else(|| failure("no host can keep a backup"))?;
-        Ok((Self::Host(id), bytes))
+        let (_, id) = rooms.into_iter().max().ok_or_else(|| failure("no host can keep a backup"))?;
+        Ok(Self::Host(id))
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -42,46 +80,110 @@ impl BackupLocation {
         }
     }
 
-    pub(crate) async fn write(&self, api: &ApiState, id: &str, archive: Chunks) -> Result<()> {
+    /// Returns whether it is worth sending more files here.
+    pub(crate) async fn takes_files(&self, api: &ApiState) -> bool {
         match self {
-            Self::Host(host) => {
-                let (archive, source) = Watched::of(archive);
-                source.explain(hosts::find(api, host).await?.client.store_backup(id, archive).await.map_err(host_error))
-            }
-            Self::Bucket(destination) => {
-                Ok(Bucket::open(destination)?.write(&names::archive(id), archive, used_bytes(api).await?).await?)
-            }
+            Self::Host(host) => room_on(api, host).await.is_ok_and(|room| room > 0),
+            Self::Bucket(destination) => async { Bucket::open(destination)?.check().await }.await.is_ok(),
         }
     }
 
-    pub(crate) async fn read(&self, api: &ApiState, id: &str) -> Result<Chunks> {
+    /// Stores a file, and returns its size. `expected_bytes` is an estimate from above.
+    pub(crate) async fn write(
+        &self,
+        api: &ApiState,
+        name: FileName<'_>,
+        archive: Chunks,
+        expected_bytes: u64,
+    ) -> Result<u64> {
+        let room = match self {
+            Self::Host(host) => room_on(api, host).await?,
+            Self::Bucket(_) => u64::MAX,
+        };
+
+        let size = Arc::new(AtomicU64::new(0));
+        let counter = size.clone();
+        let archive = archive.map(move |chunk| {
+            let chunk = chunk?;
+            let length = chunk.len() as u64;
+            if counter.fetch_add(length, Ordering::Relaxed) + length > room {
+                return Err(io::Error::other(format!(
+                    "{NO_ROOM}, so no host has room for more than {} MB",
+                    room >> 20
+                )));
+            }
+            Ok(chunk)
+        });
+
         match self {
-            Self::Host(host) => Ok(streams::from_body(
-                hosts::find(api, host).await?.client.read_backup(id).await.map_err(host_error)?.bytes,
-            )),
-            Self::Bucket(destination) => Ok(Bucket::open(destination)?.read(&names::archive(id)).await?),
+            Self::Host(host) => {
+                let (archive, source) = Watched::of(archive.boxed());
+                let stored = hosts::find(api, host).await?.client.store_backup(&name.on_host(), archive).await;
+                source.explain(stored.map_err(host_error))?;
+            }
+            Self::Bucket(destination) => {
+                Bucket::open(destination)?.write(&name.in_bucket(), archive.boxed(), expected_bytes).await?;
+            }
+        }
+        Ok(size.load(Ordering::Relaxed))
+    }
+
+    /// Returns `None` if the file is missing for certain. A host that is only down is an error.
+    pub(crate) async fn read(&self, api: &ApiState, name: FileName<'_>) -> Result<Option<Chunks>> {
+        match self {
+            Self::Host(host) => {
+                let Some(host) = host_unless_removed(api, host).await? else { return Ok(None) };
+                match host.client.read_backup(&name.on_host()).await {
+                    Err(err) if err.is_not_found() => Ok(None),
+                    file => Ok(Some(streams::from_body(file.map_err(host_error)?.bytes))),
+                }
+            }
+            Self::Bucket(destination) => match Bucket::open(destination)?.read(&name.in_bucket()).await {
+                Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+                file => Ok(Some(file?)),
+            },
         }
     }
 
     /// Lets a bootstrap find the backup after the cluster's records are lost.
-    pub(crate) async fn mark_good(&self, id: &str) -> Result<()> {
-        let Self::Bucket(destination) = self else { return Ok(()) };
-        Ok(Bucket::open(destination)?.write(&names::proof(id), streams::from_bytes(""), 0).await?)
+    pub(crate) async fn mark_good(&self, backup: &str) -> Result<()> {
+        self.mark(FileName::of_backup(backup)).await
     }
 
-    pub(crate) async fn delete(&self, api: &ApiState, id: &str) -> Result<()> {
+    /// Makes a bootstrap prefer the item's other copies.
+    pub(crate) async fn mark_unproven(&self, backup: &str, item: &str) -> Result<()> {
+        self.mark(FileName::of_copy(backup, item)).await
+    }
+
+    async fn mark(&self, name: FileName<'_>) -> Result<()> {
+        let Self::Bucket(destination) = self else { return Ok(()) };
+        Ok(Bucket::open(destination)?.write(&name.mark(), streams::from_bytes(""), 0).await?)
+    }
+
+    pub(crate) async fn delete(&self, api: &ApiState, name: FileName<'_>) -> Result<()> {
         match self {
-            Self::Host(host) => match hosts::find(api, host).await {
-                Ok(host) => host.client.delete_backup(id).await.map_err(host_error),
-                Err(_) if hosts::down(api).await.is_some_and(|down| !down.contains(host)) => Ok(()), // it was removed
-                Err(err) => Err(err),
+            Self::Host(host) => match host_unless_removed(api, host).await? {
+                Some(host) => host.client.delete_backup(&name.on_host()).await.map_err(host_error),
+                None => Ok(()),
             },
             Self::Bucket(destination) => {
+                // In this order, no copy loses its mark and passes for a usable one.
                 let bucket = Bucket::open(destination)?;
-                bucket.delete(&names::proof(id)).await?;
-                Ok(bucket.delete(&names::archive(id)).await?)
+                bucket.delete(&name.in_bucket()).await?;
+                Ok(bucket.delete(&name.mark()).await?)
             }
         }
+    }
+}
+
+async fn room_on(api: &ApiState, host: &str) -> Result<u64> {
+    hosts::find(api, host).await?.client.room_for_backup().await.map_err(host_error)
+}
+
+async fn host_unless_removed(api: &ApiState, id: &String) -> Result<Option<hosts::Host>> {
+    match hosts::find(api, id).await {
+        Err(_) if hosts::down(api).await.is_some_and(|down| !down.contains(id)) => Ok(None),
+        host => host.map(Some),
     }
 }
 

@@ -1,16 +1,18 @@
-//! Proves a stored backup: reads it back, restores each database into a scratch server, and compares the counts of rows.
+//! Proves what a backup has stored: reads it back, restores each database into a scratch server, and compares the counts of rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use flynn_backup::complete::{PLATFORM, check_members};
+use flynn_backup::complete::{ITEMS, PLATFORM, check_members};
 use flynn_core::{ApiState, hosts};
+use flynn_destination::copies::ItemData;
+use flynn_destination::members;
 use flynn_destination::streams::{self, Chunks};
 use flynn_instances::{request_error, tenant};
+use flynn_sirenia_client::TenantClient;
 use flynn_store::Result;
 use flynn_types::backup::{Contents, SavedDatabase};
 use flynn_types::controller::Resource;
-use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
@@ -18,8 +20,17 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use crate::failure::failure;
+use crate::items::engine_of;
 use crate::row_counts::RowCounter;
-use crate::{job, members, queries};
+use crate::{job, queries};
+
+pub(crate) enum Verdict {
+    Good,
+    /// The copy itself is damaged, or does not restore.
+    Bad(String),
+    /// The cluster could not try the copy, which may be fine.
+    Untested(String),
+}
 
 /// A single server with one tenant. If this controller dies, the tenant's lease ends, and another controller removes it.
 struct Scratch {
@@ -28,103 +39,97 @@ struct Scratch {
     _lease: AbortOnDropHandle<()>,
 }
 
-struct Proof<'a> {
+/// Proves the copies of one backup, with one scratch server at a time.
+pub(crate) struct Prover<'a> {
     api: &'a ApiState,
-    contents: &'a Contents,
-    /// An archive has the databases of one engine together, so one server runs at a time.
+    databases: Vec<SavedDatabase>,
     scratch: Option<Scratch>,
+    /// The reason why an engine's server does not start. Waiting for it again would take minutes for each database.
+    broken_engines: BTreeMap<&'static str, String>,
 }
 
-pub(crate) async fn prove(api: &ApiState, archive: Chunks, contents: &Contents) -> Result<()> {
-    let mut proof = Proof { api, contents, scratch: None };
-    let proven = proof.check_all(archive).await;
-    proven.and(proof.remove_scratch().await)?;
+pub(crate) async fn prove_platform(api: &ApiState, archive: Chunks, contents: &Contents) -> Result<()> {
+    let (mut members, mut seen) = (members::split(archive), BTreeSet::new());
+    while let Some((name, bytes)) = members.recv().await.transpose()? {
+        if name == PLATFORM {
+            let checked = check_platform(api, bytes, contents).await;
+            checked.map_err(|err| failure(format!("the platform's databases do not restore: {}", err.message())))?;
+        }
+        seen.insert(name);
+    }
 
-    if contents.is_incomplete { Err(failure("it lacks the volumes of a host that was down")) } else { Ok(()) }
+    if !seen.remove(ITEMS) {
+        return Err(failure(format!("the backup lacks {ITEMS}")));
+    }
+    Ok(check_members(contents, &seen)?)
 }
 
-impl Proof<'_> {
-    async fn check_all(&mut self, archive: Chunks) -> Result<()> {
-        let databases: BTreeMap<_, _> =
-            self.contents.databases.iter().filter_map(|saved| Some((saved.member()?, saved))).collect();
-        let (mut members, mut seen) = (members::split(archive), BTreeSet::new());
-        while let Some((name, bytes)) = members.recv().await.transpose()? {
-            if name == PLATFORM {
-                let checked = self.check_platform(bytes).await;
-                checked
-                    .map_err(|err| failure(format!("the platform's databases do not restore: {}", err.message())))?;
-            } else if let Some(saved) = databases.get(&name) {
-                let checked = self.check_database(saved, streams::unpacked(&name, bytes)).await;
-                checked.map_err(|err| {
-                    failure(format!(
-                        "the database {} of {} does not restore: {}",
-                        saved.resource,
-                        saved.app,
-                        err.message()
-                    ))
-                })?;
-            }
-            seen.insert(name);
-        }
-        Ok(check_members(self.contents, &seen)?)
+async fn check_platform(api: &ApiState, dump: Chunks, contents: &Contents) -> Result<()> {
+    let of_apps: u64 = contents.databases.iter().map(|it| it.size_bytes).sum();
+    let own = queries::controller_bytes(&mut *api.sql().await?).await?;
+    check_room(api, of_apps + own + contents.platform_bytes).await?;
+
+    let mut env = flynn_instances::release_of(&mut *api.sql().await?, "controller").await?.env;
+    let database = env.remove("PGDATABASE").unwrap_or_default();
+    let output = job::run_tool(api, PLATFORM_SERVER, &["scratch", "prove", &database], &[], dump).await?;
+    Ok(output.try_collect::<Vec<_>>().await.map(drop)?)
+}
+
+/// A proof must not fill a disk. Any host may get the scratch server, which holds the dump and a log too.
+async fn check_room(api: &ApiState, size_bytes: u64) -> Result<()> {
+    match hosts::disk_space(api).await?.into_iter().find(|(_, disk)| disk.spare() < 2 * size_bytes) {
+        Some((host, _)) => Err(failure(format!("{host} has no room for a scratch copy of {} MB", size_bytes >> 20))),
+        None => Ok(()),
+    }
+}
+
+impl<'a> Prover<'a> {
+    pub(crate) fn new(api: &'a ApiState, databases: Vec<SavedDatabase>) -> Self {
+        Self { api, databases, scratch: None, broken_engines: BTreeMap::new() }
     }
 
-    /// A proof must not fill a disk. Any host may get the scratch server, which holds the dump and a log too.
-    async fn check_room(&self, size_bytes: u64) -> Result<()> {
-        match hosts::disk_space(self.api).await?.into_iter().find(|(_, disk)| disk.spare() < 2 * size_bytes) {
-            Some((host, _)) => {
-                Err(failure(format!("{host} has no room for a scratch copy of {} MB", size_bytes >> 20)))
-            }
-            None => Ok(()),
+    pub(crate) async fn prove(&mut self, copy: ItemData) -> Verdict {
+        let member = copy.member().unwrap_or_default();
+        let Some(saved) = copy.contents.databases.first().filter(|saved| !saved.options.cache) else {
+            // The checksum is all that a volume or a cache has.
+            return match copy.data.try_for_each(|_| std::future::ready(Ok(()))).await {
+                Ok(()) => Verdict::Good,
+                Err(err) => Verdict::Bad(err.to_string()),
+            };
+        };
+
+        let (tenant, engine, password) = match self.empty_tenant(saved).await {
+            Ok(prepared) => prepared,
+            Err(err) => return Verdict::Untested(err.message()),
+        };
+        let checked = check_database(&tenant, engine, &password, saved, streams::unpacked(&member, copy.data)).await;
+
+        // The next database must not suffer from what this one has done to the server.
+        if checked.is_err() || tenant.remove().await.is_err() {
+            let _ = self.remove_scratch().await; // its lease ends anyway
+        }
+        match checked {
+            Ok(()) => Verdict::Good,
+            Err(err) => Verdict::Bad(format!("it does not restore: {}", err.message())),
         }
     }
 
-    async fn check_platform(&self, dump: Chunks) -> Result<()> {
-        let of_apps: u64 =
-            self.contents.databases.iter().filter(|it| it.member().is_none()).map(|it| it.size_bytes).sum();
-        let own = queries::controller_bytes(&mut *self.api.sql().await?).await?;
-        self.check_room(of_apps + own + self.contents.platform_bytes).await?;
-
-        let mut env = flynn_instances::release_of(&mut *self.api.sql().await?, "controller").await?.env;
-        let database = env.remove("PGDATABASE").unwrap_or_default();
-        let output = job::run_tool(self.api, PLATFORM_SERVER, &["scratch", "prove", &database], &[], dump).await?;
-        Ok(output.try_collect::<Vec<_>>().await.map(drop)?)
-    }
-
-    async fn check_database(&mut self, saved: &SavedDatabase, dump: Chunks) -> Result<()> {
-        let engine = engine_of(saved).ok_or_else(|| failure("its engine is unknown"))?;
-        self.check_room(saved.size_bytes).await?;
-        let resource = self.scratch_for(engine).await?;
-        let (tenant, password) = (tenant::client(self.api, &resource).await?, &resource.env[engine.password_variable]);
-        tenant.ensure(password).await.map_err(request_error)?;
-        if engine.provider == PLATFORM_SERVER {
-            let mut unlimited = DatabaseLimits::default();
-            (unlimited.size_bytes, unlimited.temp_bytes) = (Some(0), Some(0));
-            tenant.set_limits(&unlimited).await.map_err(request_error)?;
+    /// Returns a tenant of a scratch server, with its engine and its password.
+    async fn empty_tenant(&mut self, saved: &SavedDatabase) -> Result<(TenantClient, &'static Engine, String)> {
+        let engine = engine_of(saved)?;
+        check_room(self.api, saved.size_bytes).await?;
+        if let Some(reason) = self.broken_engines.get(engine.provider) {
+            return Err(failure(reason));
         }
+        let resource = match self.scratch_for(engine).await {
+            Ok(resource) => resource,
+            Err(err) => return Err(failure(&*self.broken_engines.entry(engine.provider).or_insert(err.message()))),
+        };
 
-        let expected = Arc::new(Mutex::new(RowCounter::of(engine.provider)));
-        let counter = expected.clone();
-        tenant::load(&tenant, password, dump.inspect_ok(move |chunk| counter.lock().feed(chunk)).boxed()).await?;
-
-        let mut restored = RowCounter::of(engine.provider);
-        if !restored.is_done {
-            let mut dump = tenant.dump_with_counts(true).await.map_err(request_error)?.bytes;
-            while !restored.is_done
-                && let Some(chunk) = dump.try_next().await.map_err(request_error)?
-            {
-                restored.feed(&chunk);
-            }
-        }
-        tenant.remove().await.map_err(request_error)?;
-
-        info!(
-            app = saved.app,
-            provider = engine.provider,
-            rows = restored.total(),
-            "restored a database into a scratch server"
-        );
-        expected.lock().difference(&restored).map_or(Ok(()), |text| Err(failure(text)))
+        let password = resource.env.get(engine.password_variable).cloned().unwrap_or_default();
+        let tenant = tenant::client(self.api, &resource).await?;
+        tenant.ensure(&password).await.map_err(request_error)?;
+        Ok((tenant, engine, password))
     }
 
     async fn scratch_for(&mut self, engine: &'static Engine) -> Result<Resource> {
@@ -133,7 +138,7 @@ impl Proof<'_> {
         }
         self.remove_scratch().await?;
 
-        let peers = self.contents.databases.iter().filter(|saved| engine_of(saved) == Some(engine));
+        let peers = self.databases.iter().filter(|saved| !saved.options.cache && engine_of(saved).ok() == Some(engine));
         let memory_bytes = peers.filter_map(|saved| saved.options.memory_bytes).max().filter(|_| !engine.can_share);
         let options = ResourceOptions { dedicated: true, memory_bytes, is_scratch: true, ..ResourceOptions::default() };
         let resource = tenant::create(self.api, engine, &options, None).await?;
@@ -145,12 +150,38 @@ impl Proof<'_> {
         Ok(resource)
     }
 
-    async fn remove_scratch(&mut self) -> Result<()> {
+    pub(crate) async fn remove_scratch(&mut self) -> Result<()> {
         let Some(scratch) = self.scratch.take() else { return Ok(()) };
         tenant::abandon(self.api, &scratch.id).await
     }
 }
 
-fn engine_of(saved: &SavedDatabase) -> Option<&'static Engine> {
-    Some(TenantId::parse(&saved.external_id)?.instance.engine)
+async fn check_database(
+    tenant: &TenantClient,
+    engine: &Engine,
+    password: &str,
+    saved: &SavedDatabase,
+    dump: Chunks,
+) -> Result<()> {
+    let expected = Arc::new(Mutex::new(RowCounter::of(engine.provider)));
+    let counter = expected.clone();
+    tenant::load(tenant, engine, password, dump.inspect_ok(move |chunk| counter.lock().feed(chunk)).boxed()).await?;
+
+    let mut restored = RowCounter::of(engine.provider);
+    if !restored.is_done {
+        let mut dump = tenant.dump_with_counts(true).await.map_err(request_error)?.bytes;
+        while !restored.is_done
+            && let Some(chunk) = dump.try_next().await.map_err(request_error)?
+        {
+            restored.feed(&chunk);
+        }
+    }
+
+    info!(
+        app = saved.app,
+        provider = engine.provider,
+        rows = restored.total(),
+        "restored a database into a scratch server"
+    );
+    expected.lock().difference(&restored).map_or(Ok(()), |text| Err(failure(text)))
 }

@@ -11,6 +11,9 @@ use sqlx::{PgConnection, Row as _};
 
 use crate::location::BackupLocation;
 
+/// The error of a backup or a copy whose file has vanished. The view `backup_problems` has the same words.
+pub(crate) const MISSING: &str = "its file is missing";
+
 pub(crate) struct Plan {
     pub(crate) settings: BackupSettings,
     pub(crate) scheduled_after: DateTime<Utc>,
@@ -23,6 +26,9 @@ pub(crate) struct Record {
     pub(crate) options: BackupOptions,
     /// `None` if it has no file.
     pub(crate) place: Option<BackupLocation>,
+    /// The size without the copies that have files of their own.
+    pub(crate) archive_bytes: u64,
+    pub(crate) is_missing: bool,
 }
 
 pub(crate) async fn plan(sql: &mut PgConnection) -> Result<Plan> {
@@ -50,23 +56,32 @@ pub(crate) async fn advance_schedule(sql: &mut PgConnection) -> Result<()> {
 
 fn record(row: &PgRow) -> sqlx::Result<Record> {
     let place: Option<BackupLocation> = decrypt_json(row, "place")?;
-    let backup = StoredBackup {
+    let archive_bytes = row.try_get::<i64, _>("size_bytes")?.unsigned_abs();
+    let mut backup = StoredBackup {
         id: row.try_get("id")?,
         state: row.parsed("state")?,
         created_at: row.time("created_at")?.unwrap_or_default(),
-        size_bytes: row.try_get::<i64, _>("size_bytes")?.unsigned_abs(),
+        size_bytes: archive_bytes + row.try_get::<i64, _>("copy_bytes")?.unsigned_abs(),
         place: place.as_ref().map_or("", BackupLocation::name).to_owned(),
         error: row.try_get("error")?,
         left_out: row.try_get("left_out")?,
     };
-    Ok(Record { backup, options: BackupOptions { without_volumes: row.try_get("without_volumes")? }, place })
+
+    // Earlier clients could not read another state.
+    let is_missing = row.try_get("is_missing")?;
+    if is_missing {
+        (backup.state, backup.error) = (BackupState::Failed, MISSING.to_owned());
+    }
+    let options = BackupOptions { without_volumes: row.try_get("without_volumes")? };
+    Ok(Record { backup, options, place, archive_bytes, is_missing })
 }
 
 /// Newest first.
 pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Record>> {
     let rows = sqlx::query(
-        "SELECT id, state, created_at, without_volumes, place, size_bytes, error, left_out FROM stored_backups
-         ORDER BY created_at DESC",
+        "SELECT id, state, created_at, without_volumes, place, size_bytes, error, left_out, is_missing,
+           (SELECT coalesce(sum(size_bytes), 0)::bigint FROM backup_copies WHERE backup_id = b.id) AS copy_bytes
+         FROM stored_backups b ORDER BY created_at DESC",
     );
     Ok(all(&rows.fetch_all(sql).await?, record)?)
 }
@@ -79,7 +94,7 @@ pub(crate) async fn request(sql: &mut PgConnection, options: BackupOptions) -> R
          SELECT to_char(start AT TIME ZONE 'UTC', 'YYYY-MM-DD\"_\"HH24MISS-') || writer, start, $1
          FROM backup_settings, greatest(now(), (SELECT max(created_at) + '1 s' FROM stored_backups)) start
          ON CONFLICT (state) WHERE state = 'waiting' DO UPDATE SET without_volumes = stored_backups.without_volumes AND $1
-         RETURNING *",
+         RETURNING *, 0::bigint AS copy_bytes",
     );
     Ok(record(&insert.bind(options.without_volumes).fetch_one(sql).await?)?)
 }
@@ -89,8 +104,18 @@ pub(crate) async fn set_state(sql: &mut PgConnection, id: &str, state: BackupSta
     let update = sqlx::query(
         "UPDATE stored_backups SET state = $2, error = $3 WHERE id = $1 AND state IN ('waiting', 'writing', 'proving')",
     );
-    let error = format!("{:.2000}", error.replace(char::is_control, " "));
-    Ok(update.bind(id).bind(state.as_str()).bind(error).execute(sql).await?.rows_affected() > 0)
+    Ok(update.bind(id).bind(state.as_str()).bind(one_line(error)).execute(sql).await?.rows_affected() > 0)
+}
+
+/// Shortens the output of a database's tool for a record.
+pub(crate) fn one_line(text: &str) -> String {
+    format!("{:.2000}", text.replace(char::is_control, " "))
+}
+
+pub(crate) async fn add_left_out(sql: &mut PgConnection, id: &str, text: &str) -> Result<()> {
+    let update = sqlx::query("UPDATE stored_backups SET left_out = array_append(left_out, $2) WHERE id = $1");
+    update.bind(id).bind(one_line(text)).execute(sql).await?;
+    Ok(())
 }
 
 pub(crate) async fn set_place(sql: &mut PgConnection, id: &str, place: Option<&BackupLocation>) -> Result<()> {
@@ -109,11 +134,9 @@ pub(crate) async fn set_contents(sql: &mut PgConnection, id: &str, contents: &Co
 }
 
 pub(crate) async fn contents(sql: &mut PgConnection, id: &str) -> Result<Contents> {
-    Ok(sqlx::query("SELECT contents FROM stored_backups WHERE id = $1")
-        .bind(id)
-        .fetch_one(sql)
-        .await?
-        .json("contents")?)
+    // The backup may have expired since it was listed.
+    let row = sqlx::query("SELECT contents FROM stored_backups WHERE id = $1").bind(id).fetch_optional(sql).await?;
+    Ok(row.map(|row| row.json("contents")).transpose()?.unwrap_or_default())
 }
 
 pub(crate) async fn delete(sql: &mut PgConnection, id: &str) -> Result<()> {

@@ -1,95 +1,173 @@
-//! Decides which backups have expired. Pure.
+//! Decides which copies have expired. Pure.
+//!
+//! Each item is thinned out on its own, so the failures of one item never cost another item a copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, TimeDelta, Utc};
-use flynn_types::backup::{BackupSettings, BackupState, StoredBackup};
+use flynn_types::backup::{BackupCopy, BackupSettings, CopyState};
 
 const KEPT_ON_HOSTS: usize = 3;
-/// Of each state, among those that are newer than the last good backup.
+/// Of each state, among the copies that are newer than the last usable one.
 const KEPT_FAILURES: usize = 3;
+/// A volume may be given up long after its host was lost, and its last copy is needed only then.
+const GONE_ITEM_GRACE: TimeDelta = TimeDelta::days(7);
 
-/// Takes the backups newest first.
+/// The finished copies of one item.
+#[derive(Default)]
+pub(crate) struct History<'a> {
+    /// Newest first, each with whether it is on a host.
+    pub(crate) copies: Vec<(&'a BackupCopy, bool)>,
+    /// The last copy has not fitted on a host.
+    pub(crate) needs_room: bool,
+    pub(crate) gone_since: Option<DateTime<Utc>>,
+}
+
+/// Takes the histories by item, where the platform's has the empty id. Returns the item and the backup of each expired copy.
 pub(crate) fn expired<'a>(
-    backups: &[&'a StoredBackup],
+    histories: &BTreeMap<&'a str, History<'a>>,
     settings: &BackupSettings,
     now: DateTime<Utc>,
-) -> BTreeSet<&'a str> {
+) -> BTreeSet<(&'a str, &'a str)> {
+    let platform = histories.get("");
+    let is_short_of_room = platform.is_some_and(|platform| platform.needs_room);
+    let kept_backups = platform.map(|platform| kept(platform, is_short_of_room, settings, now)).unwrap_or_default();
+
     let mut expired = BTreeSet::new();
-    let mut periods = [("%F", settings.keep_daily), ("%G-%V", settings.keep_weekly), ("%Y-%m", settings.keep_monthly)]
-        .map(|(format, limit)| (format, usize::from(limit), BTreeSet::new()));
-    let needs_room = backups.iter().find(|it| it.state.is_final()).is_some_and(|it| it.state == BackupState::Skipped);
+    for (item, history) in histories {
+        let mut kept = kept(history, is_short_of_room || history.needs_room, settings, now);
 
-    for (index, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.state.is_final()) {
-        let newer = |state| backups[..index].iter().filter(|it| it.state == state).count();
-        let is_on_host = !backup.place.contains("://");
-        let limit_on_hosts = if needs_room { 1 } else { KEPT_ON_HOSTS };
-
-        let is_kept = match backup.state {
-            BackupState::Good if is_on_host => newer(BackupState::Good) < limit_on_hosts,
-            BackupState::Good => {
-                let time = backup.created_at.0.unwrap_or(now);
-                let mut is_kept = newer(BackupState::Good) == 0 || now - time < TimeDelta::days(1);
-                // Only periods that have a backup count, so a long outage deletes nothing.
-                for (format, limit, seen) in &mut periods {
-                    is_kept |= seen.len() < *limit && seen.insert(time.format(format).to_string());
-                }
-                is_kept
-            }
-            BackupState::Unproven if is_on_host => {
-                newer(BackupState::Good) == 0 && newer(backup.state) < limit_on_hosts
-            }
-            state => newer(BackupState::Good) == 0 && newer(state) < KEPT_FAILURES,
-        };
-        if !is_kept {
-            expired.insert(backup.id.as_str());
+        // Nothing thins out an item that gets no new copies. Its copies still belong to the backups that are kept.
+        if history.gone_since.is_some_and(|since| now - since > GONE_ITEM_GRACE) {
+            kept.retain(|backup| kept_backups.contains(backup));
         }
+
+        let backups = history.copies.iter().map(|(copy, _)| copy.backup.as_str());
+        expired.extend(backups.filter(|backup| !kept.contains(backup)).map(|backup| (*item, backup)));
     }
     expired
 }
 
+/// Returns the backups of the copies that stay.
+fn kept<'a>(
+    history: &History<'a>,
+    needs_room: bool,
+    settings: &BackupSettings,
+    now: DateTime<Utc>,
+) -> BTreeSet<&'a str> {
+    let limit_on_hosts = if needs_room { 1 } else { KEPT_ON_HOSTS };
+    let mut periods = [("%F", settings.keep_daily), ("%G-%V", settings.keep_weekly), ("%Y-%m", settings.keep_monthly)]
+        .map(|(format, limit)| (format, usize::from(limit), BTreeSet::new()));
+
+    let mut kept = BTreeSet::new();
+    let mut newer: BTreeMap<CopyState, usize> = BTreeMap::new();
+    for (copy, is_on_host) in &history.copies {
+        let count = |state| newer.get(&state).copied().unwrap_or_default();
+        let newer_usable = count(CopyState::Good) + count(CopyState::Stored);
+
+        let mut is_kept = copy.state == CopyState::Good && count(CopyState::Good) == 0;
+        if !copy.state.is_usable() {
+            let limit = if *is_on_host && copy.state == CopyState::Unproven { limit_on_hosts } else { KEPT_FAILURES };
+            is_kept |= newer_usable == 0 && count(copy.state) < limit;
+        } else if *is_on_host {
+            is_kept |= newer_usable < limit_on_hosts;
+        } else {
+            let time = copy.created_at.0.unwrap_or(now);
+            is_kept |= newer_usable == 0 || now - time < TimeDelta::days(1);
+            // Only periods that have a copy count, so a long outage deletes nothing.
+            for (format, limit, seen) in &mut periods {
+                is_kept |= seen.len() < *limit && seen.insert(time.format(format).to_string());
+            }
+        }
+
+        if is_kept {
+            kept.insert(copy.backup.as_str());
+        }
+        *newer.entry(copy.state).or_default() += 1;
+    }
+    kept
+}
+
 #[cfg(test)]
 mod tests {
-    use BackupState::{Failed, Good, Skipped, Unproven};
+    use CopyState::{Failed, Good, Missing, Stored, Unproven};
 
     use super::*;
 
-    /// Takes the states of nightly backups, newest first, and returns the ages in days of those that stay.
-    fn kept(states: &[BackupState], place: &str, settings: &BackupSettings) -> Vec<i64> {
-        let now: DateTime<Utc> = "2026-12-30T03:00:00Z".parse().unwrap();
-        let mut backups = Vec::new();
-        for (age, state) in (0..).zip(states) {
-            let created_at = (now - TimeDelta::days(age)).into();
-            backups.push(StoredBackup {
-                id: age.to_string(),
-                state: *state,
-                created_at,
-                place: place.into(),
-                ..Default::default()
-            });
+    const A_YEAR_THINNED: [i64; 14] = [0, 1, 2, 3, 4, 5, 6, 10, 17, 30, 60, 91, 121, 152];
+
+    fn now() -> DateTime<Utc> {
+        "2026-12-30T03:00:00Z".parse().unwrap()
+    }
+
+    /// Takes the states of nightly copies, newest first. The id of each backup is its age in days.
+    fn nightly(first_age: i64, states: &[CopyState]) -> Vec<BackupCopy> {
+        let mut copies = Vec::new();
+        for (age, state) in (first_age..).zip(states) {
+            let mut copy = BackupCopy::default();
+            (copy.backup, copy.state) = (age.to_string(), *state);
+            copy.created_at = (now() - TimeDelta::days(age)).into();
+            copies.push(copy);
         }
-        let expired = expired(&Vec::from_iter(&backups), settings, now);
-        backups.iter().filter(|it| !expired.contains(&*it.id)).map(|it| it.id.parse().unwrap()).collect()
+        copies
+    }
+
+    fn history(copies: &[BackupCopy], is_on_host: bool) -> History<'_> {
+        History { copies: copies.iter().map(|copy| (copy, is_on_host)).collect(), ..History::default() }
+    }
+
+    /// Returns the ages of the copies that stay, for the platform and for one item.
+    fn ages(platform: History<'_>, item: History<'_>, settings: &BackupSettings) -> [Vec<i64>; 2] {
+        let histories = BTreeMap::from([("", platform), ("item", item)]);
+        let expired = expired(&histories, settings, now());
+        ["", "item"].map(|item| {
+            let backups = histories[item].copies.iter().map(|(copy, _)| copy.backup.as_str());
+            backups.filter(|backup| !expired.contains(&(item, backup))).map(|id| id.parse().unwrap()).collect()
+        })
     }
 
     #[test]
-    fn a_year_of_nights_thins_out_to_days_weeks_and_months() {
-        assert_eq!(
-            kept(&[Good; 365], "s3://b", &BackupSettings::default()),
-            [0, 1, 2, 3, 4, 5, 6, 10, 17, 30, 60, 91, 121, 152]
-        );
+    fn a_year_of_nights_thins_out_to_days_weeks_and_months_whatever_the_other_items_do() {
+        let (good, failed) = (nightly(0, &[Good; 365]), nightly(0, &[Failed; 365]));
+        let settings = BackupSettings::default();
+
+        assert_eq!(ages(history(&good, false), history(&failed, false), &settings), [&A_YEAR_THINNED[..], &[0, 1, 2]]);
+        assert_eq!(ages(history(&failed, false), history(&good, false), &settings), [&[0, 1, 2][..], &A_YEAR_THINNED]);
     }
 
     #[test]
-    fn the_last_good_backup_outlasts_any_settings_and_failures() {
+    fn the_last_good_copy_outlasts_any_settings_and_failures() {
         let nothing = BackupSettings { keep_daily: 0, keep_weekly: 0, keep_monthly: 0, ..BackupSettings::default() };
-        let states = [&[Failed; 200][..], &[Unproven; 200], &[Good; 2]].concat();
-        assert_eq!(kept(&states, "s3://b", &nothing), [0, 1, 2, 200, 201, 202, 400]);
+        let platform = nightly(0, &[&[Failed; 200][..], &[Unproven; 200], &[Good; 2]].concat());
+        let item = nightly(0, &[Missing, Stored, Stored, Good, Good]);
+
+        let kept = ages(history(&platform, false), history(&item, false), &nothing);
+        assert_eq!(kept, [&[0, 1, 2, 200, 201, 202, 400][..], &[0, 1, 3]]);
     }
 
     #[test]
-    fn hosts_keep_three_and_make_room_after_a_skipped_one() {
-        assert_eq!(kept(&[Good; 5], "host0", &BackupSettings::default()), [0, 1, 2]);
-        assert_eq!(kept(&[Skipped, Good, Good], "host0", &BackupSettings::default()), [0, 1]);
+    fn backups_without_volumes_displace_no_copy_of_a_volume() {
+        let (platform, volume) = (nightly(0, &[Good; 4]), nightly(3, &[Good]));
+        let kept = ages(history(&platform, true), history(&volume, true), &BackupSettings::default());
+        assert_eq!(kept, [&[0, 1, 2][..], &[3]]);
+    }
+
+    #[test]
+    fn hosts_make_room_at_the_cost_of_the_item_that_does_not_fit() {
+        let (good, skipped) = (nightly(0, &[Good; 3]), nightly(0, &[Failed, Good, Good]));
+        let too_large = || History { needs_room: true, ..history(&skipped, true) };
+        let settings = BackupSettings::default();
+
+        assert_eq!(ages(history(&good, true), too_large(), &settings), [&[0, 1, 2][..], &[0, 1]]);
+        assert_eq!(ages(too_large(), history(&good, true), &settings), [&[0, 1][..], &[0]]);
+    }
+
+    #[test]
+    fn the_copies_of_a_deleted_item_last_for_a_week_and_then_as_long_as_their_backups() {
+        let (platform, item) = (nightly(0, &[Good; 365]), nightly(16, &[Good; 3]));
+        for (days, kept) in [(6, &[16, 17, 18][..]), (8, &[17])] {
+            let gone = History { gone_since: Some(now() - TimeDelta::days(days)), ..history(&item, false) };
+            assert_eq!(ages(history(&platform, false), gone, &BackupSettings::default())[1], kept);
+        }
     }
 }

@@ -1,60 +1,29 @@
-//! Gets the data of one database or volume: as it is, from a stored backup, or from the archived log.
+//! Gets the data of one database: as it is, from a stored backup, or from the archived log.
 
 use std::io;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use flynn_backup::complete::PLATFORM;
 use flynn_core::{ApiState, resources};
 use flynn_destination::Bucket;
+use flynn_destination::copies::ItemData;
 use flynn_destination::streams::{self, Chunks};
 use flynn_instances::request_error;
 use flynn_instances::tenant::{self, PendingDump};
 use flynn_store as store;
 use flynn_store::{Result, invalid};
-use flynn_types::backup::{BackupState, LATEST, TimeRange};
+use flynn_types::backup::TimeRange;
 use flynn_types::controller::Resource;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{PLATFORM_SERVER, ResourceOptions, TenantId};
-use flynn_types::error::ApiError;
 use futures_util::TryStreamExt as _;
 use sqlx::PgConnection;
 
 use crate::failure::failure;
-use crate::location::BackupLocation;
 use crate::log_archive::PIECE_INTERVAL;
-use crate::{archived_log, job, members, queries};
+use crate::{archived_log, job, queries, stored_data};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Returns the id and the place of a backup that was stored whole.
-pub(crate) async fn find(api: &ApiState, reference: &str) -> Result<(String, BackupLocation)> {
-    let records = queries::list(&mut *api.sql().await?).await?;
-    let found = records.into_iter().find(|record| match record.backup.state {
-        BackupState::Good => reference == LATEST || record.backup.id == reference,
-        BackupState::Proving | BackupState::Unproven => record.backup.id == reference,
-        _ => false,
-    });
-    let missing = if reference == LATEST {
-        "there is no good backup yet".to_owned()
-    } else {
-        format!("there is no backup {reference}")
-    };
-    Ok(found
-        .and_then(|record| Some((record.backup.id, record.place?)))
-        .ok_or_else(|| ApiError::object_not_found(missing))?)
-}
-
-/// Reads the backup up to this member.
-pub(crate) async fn member_of(api: &ApiState, id: &str, place: &BackupLocation, member: &str) -> Result<Chunks> {
-    let mut members = members::split(place.read(api, id).await?);
-    while let Some((name, bytes)) = members.recv().await.transpose()? {
-        if name == member {
-            return Ok(bytes);
-        }
-    }
-    Err(failure(format!("the backup {id} lacks {member}")))
-}
 
 /// Returns the dump that the options ask for, with the limits of the database.
 pub fn dump_of<'a>(api: &'a ApiState, original: &'a Resource, options: &'a ResourceOptions) -> PendingDump<'a> {
@@ -79,18 +48,14 @@ async fn read_dump(api: &ApiState, original: &Resource, options: &ResourceOption
 }
 
 async fn from_backup(api: &ApiState, original: &Resource, reference: &str) -> Result<(Chunks, DatabaseLimits)> {
-    let (id, place) = find(api, reference).await?;
-    let contents = queries::contents(&mut *api.sql().await?, &id).await?;
-    let saved = contents.databases.into_iter().find(|saved| saved.resource == original.id);
-    let saved = saved.ok_or_else(|| {
-        invalid("", format!("the backup {id} is older than this resource: name the one that it has replaced"))
-    })?;
+    let ItemData { mut contents, data } = stored_data::open_item(api, "resource", &original.id, reference).await?;
+    let saved = contents.databases.pop().ok_or_else(|| failure("the copy is not that of a database"))?;
 
     let dump = match saved.member() {
-        Some(member) => streams::unpacked(&member, member_of(api, &id, &place, &member).await?),
+        Some(member) => streams::unpacked(&member, data),
         None => {
-            let ((user, database), all) = (names_of(original), member_of(api, &id, &place, PLATFORM).await?);
-            job::run_tool(api, PLATFORM_SERVER, &["scratch", "extract", user, database], &[], all).await?
+            let (user, database) = names_of(original);
+            job::run_tool(api, PLATFORM_SERVER, &["scratch", "extract", user, database], &[], data).await?
         }
     };
     Ok((dump, saved.limits))

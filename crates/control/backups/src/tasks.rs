@@ -1,19 +1,24 @@
-//! The two background tasks.
+//! The background tasks.
 
 use std::time::Duration;
 
 use flynn_background::Task;
 use flynn_core::ApiState;
 
-use crate::{log_archive, schedule};
+use crate::{audit, log_archive, schedule};
 
 /// Notices the times of the schedule, and the requests that another controller has received.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// Archiving has no end, and a backup may take hours. Either counts as working again once it has lasted for this long.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(300);
+/// Each pass lists the whole destination.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
 pub fn tasks(api: &ApiState) -> Vec<Task> {
     let backups = Task::new("backups", POLL_INTERVAL, api.clone(), schedule::pass);
     let logs = Task::new("log-archive", POLL_INTERVAL, api.clone(), log_archive::run);
-    [backups, logs].map(|task| task.recovered_after(RECOVERY_PERIOD).woken_by(&api.wakeups.backups)).into()
+    let [backups, logs] =
+        [backups, logs].map(|task| task.recovered_after(RECOVERY_PERIOD).woken_by(&api.wakeups.backups));
+    let audit = Task::new("backup-audit", AUDIT_INTERVAL, api.clone(), audit::pass).retry_after(POLL_INTERVAL);
+    vec![backups, logs, audit]
 }

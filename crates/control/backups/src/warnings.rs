@@ -8,9 +8,9 @@ use flynn_types::notification::Topic;
 use flynn_types::report::Warning;
 use sqlx::PgConnection;
 
-use crate::archived_log;
 use crate::queries::Plan;
 use crate::schedule::next_time;
+use crate::{archived_log, copies};
 
 fn warning(topic: Topic, subject: &str, problem: String, remedy: &str) -> Warning {
     Warning { problem, remedy: remedy.to_owned(), topic: Some(topic), subject: subject.to_owned() }
@@ -18,6 +18,12 @@ fn warning(topic: Topic, subject: &str, problem: String, remedy: &str) -> Warnin
 
 pub(crate) async fn warnings(sql: &mut PgConnection, plan: &Plan, backups: &[StoredBackup]) -> Result<Vec<Warning>> {
     let mut warnings = Vec::from_iter(of_schedule(plan, backups, Utc::now()));
+    for (description, reason) in copies::problems(sql).await? {
+        // These have no topic, because notifications report each of them as a problem of its app.
+        let problem = format!("the last backup of {description} is not good: {reason}");
+        let remedy = "remove the cause, and type flynn backup run".to_owned();
+        warnings.push(Warning { problem, remedy, ..Warning::default() });
+    }
     for (instance, error) in archived_log::lasting_failures(sql).await? {
         let problem = format!("the log of {instance} is not being archived: {error}");
         warnings.push(warning(Topic::NoBackup, &instance, problem, "check the destination that flynn backup shows"));

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::{delivery, email, problems, queries, webhook};
 
 const MAX_CHANNELS_PER_TEAM: usize = 50;
-const APP_TOPICS: [Topic; 3] = [Topic::DeployFailed, Topic::AppCrashing, Topic::ScheduleFailed];
+const APP_TOPICS: [Topic; 4] = [Topic::DeployFailed, Topic::AppCrashing, Topic::ScheduleFailed, Topic::NoBackup];
 
 pub fn endpoints() -> Endpoints {
     Endpoints::new()

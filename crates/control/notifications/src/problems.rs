@@ -34,6 +34,7 @@ pub(crate) async fn of_apps(api: &ApiState) -> Result<Vec<Problem>> {
     let mut problems = store::health::crashing(sql, MIN_RESTARTS).await?;
     problems.extend(store::health::failed_deploys(sql).await?);
     problems.extend(store::health::failed_schedules(sql).await?);
+    problems.extend(store::health::failed_backups(sql).await?);
     Ok(problems)
 }
 
@@ -66,6 +67,7 @@ pub(crate) fn observation(of_apps: Option<Vec<Problem>>, report: Option<&Cluster
     if of_apps.is_some() {
         checked.extend([Topic::AppCrashing, Topic::DeployFailed, Topic::ScheduleFailed]);
     }
+    let has_apps = of_apps.is_some();
     let mut problems = of_apps.unwrap_or_else(|| vec![database_down()]);
 
     if let Some(report) = report {
@@ -76,7 +78,11 @@ pub(crate) fn observation(of_apps: Option<Vec<Problem>>, report: Option<&Cluster
             checked.push(Topic::DiskFilling);
         }
         if report.is_complete {
-            checked.extend([Topic::HostDown, Topic::CertificateEnding, Topic::NoBackup]);
+            checked.extend([Topic::HostDown, Topic::CertificateEnding]);
+        }
+        // Both the cluster and single apps can lack a backup.
+        if report.is_complete && has_apps {
+            checked.push(Topic::NoBackup);
         }
     }
     Observation { problems, checked }

@@ -70,6 +70,16 @@ pub async fn failed_schedules(sql: &mut PgConnection) -> Result<Vec<Problem>> {
     problems(&rows.fetch_all(sql).await?, Topic::ScheduleFailed)
 }
 
+/// Returns the databases and volumes whose last copy is not good. The reason may quote rows, so only its summary is included.
+pub async fn failed_backups(sql: &mut PgConnection) -> Result<Vec<Problem>> {
+    let rows = sqlx::query(
+        "SELECT a.*, a.app_id || '/' || item AS subject, format('The last backup of %s is not good', description) AS title,
+           format('Reason: %s. Type flynn -a %s backup to see more.', split_part(reason, ': ', 1), a.name) AS detail
+         FROM backup_problems JOIN apps a USING (app_id)",
+    );
+    problems(&rows.fetch_all(sql).await?, Topic::NoBackup)
+}
+
 fn problems(rows: &[PgRow], topic: Topic) -> Result<Vec<Problem>> {
     Ok(all(rows, |row| {
         let owned = access::owned(row)?;

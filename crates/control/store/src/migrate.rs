@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 19] = [
+const MIGRATIONS: [(i64, &str); 20] = [
     (1000, include_str!("../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../migrations/1002_limits.sql")),
@@ -26,6 +26,7 @@ const MIGRATIONS: [(i64, &str); 19] = [
     (1071, include_str!("../migrations/1071_deleted_objects.sql")),
     (1080, include_str!("../migrations/1080_indexes_by_app.sql")),
     (1090, include_str!("../migrations/1090_operations.sql")),
+    (1100, include_str!("../migrations/1100_backup_copies.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -13,9 +13,10 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 15] = [
+const TABLES: [Table; 16] = [
     Table("backup_settings", ("id", "int"), &["settings"]),
     Table("stored_backups", ("id", "text"), &["place"]),
+    Table("backup_copies", ("id", "uuid"), &["place"]),
     Table("deleted_objects", ("id", "uuid"), &["data"]),
     Table("database_authority", ("id", "uuid"), &["key"]),
     Table("repositories", ("id", "uuid"), &["private_key", "signing_key"]),

@@ -39,6 +39,8 @@ pub struct Report {
     last_backup: Option<DateTime<Utc>>,
     /// The last one that the cluster has stored and proven.
     last_good_backup: Option<DateTime<Utc>>,
+    /// The databases and volumes whose last copy is not good.
+    failed_backup_copies: u32,
     backups_stay_on_hosts: bool,
     /// After this time, no new server can be installed from the bundle that the hosts last saw.
     release_signed_until: Option<DateTime<Utc>>,

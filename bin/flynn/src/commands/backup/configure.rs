@@ -5,7 +5,7 @@ use std::path::Path;
 use flynn_archive::Key;
 use flynn_controller_client::Client;
 use flynn_durable::AtomicFile;
-use flynn_types::backup::{BackupSettings, Destination};
+use flynn_types::backup::{BackupSettings, Destination, SettingsOptions};
 
 use crate::failure::Failure;
 use crate::usage::Arguments;
@@ -28,10 +28,23 @@ pub(super) async fn run(controller: &Client, present: BackupSettings, arguments:
         }
     }
 
+    let mut options = SettingsOptions::default();
+    options.replace_key = arguments.has("--replace-key");
+
+    let mut is_new_key = false;
     match (arguments.value("--destination"), arguments.value("--key-file")) {
-        (None, None) => {}
+        (None, None) if !options.replace_key => {}
         (Some("none"), None) => new.destination = None,
         (Some(url), Some(path)) => {
+            is_new_key = !Path::new(path).exists();
+            let is_same_place = present.destination.as_ref().is_some_and(|it| it.url == url.trim_end_matches('/'));
+            if is_new_key && is_same_place && !options.replace_key {
+                return Err(Failure::new(format!(
+                    "{path} does not exist, and the backups at {url} have a key already"
+                ))
+                .hint("put the saved key into that file, or add --replace-key to make a new key for later backups"));
+            }
+
             let key = read_or_create_key(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
             new.destination = Some(Destination::from_vars(url, key.into(), context::variable));
         }
@@ -43,9 +56,15 @@ pub(super) async fn run(controller: &Client, present: BackupSettings, arguments:
     }
 
     if new != present {
-        controller.configure_backups(&new).await?;
+        controller.configure_backups_with(&new, options).await?;
     }
     if let Some(path) = arguments.value("--key-file") {
+        if is_new_key {
+            output::message(&format!("Made a new key, and wrote it to {path}."));
+        }
+        if options.replace_key {
+            output::message("Keep the old key too: the backups that were made before now need it.");
+        }
         output::message(&format!(
             "Keep {path} outside of the cluster, for example in a password manager. The cluster never shows it."
         ));

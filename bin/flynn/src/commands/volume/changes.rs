@@ -1,5 +1,7 @@
 //! The subcommands of `flynn volume` that change what a job has.
 
+use std::collections::BTreeMap;
+
 use flynn_controller_client::Client;
 use flynn_controller_client::ClientError;
 use flynn_types::backup::{BackupState, LATEST};
@@ -162,30 +164,40 @@ pub(super) async fn restore(controller: &Client, app: &str, arguments: &Argument
 async fn restore_backup(controller: &Client, app: &str, reference: &str, arguments: &Arguments) -> Result<(), Failure> {
     let job = arguments.value("<job>").unwrap_or_default();
     let names = [job.to_owned(), format!("{job}.1")];
-    let mut backups = controller.app_backups(app).await?;
-    for backup in &mut backups {
-        backup
-            .volumes
-            .retain(|saved| saved.id == job || names.contains(&format!("{}.{}", saved.job_type, saved.number)));
-    }
-    backups.retain(|it| {
-        !it.volumes.is_empty() && (it.id == reference || (reference == LATEST && it.state == BackupState::Good))
-    });
-    let backup = backups.first().ok_or_else(|| {
-        Failure::new(format!("no backup {reference} has a volume of {job}: see `flynn -a {app} backup`"))
-    })?;
+    let backups = controller.app_backups(app).await?;
+    let copies = controller.app_backup_copies(app).await?;
 
-    let mut copies = Vec::new();
-    for saved in &backup.volumes {
-        copies.push((controller.copy_saved_volume(app, &backup.id, &saved.id).await?, saved.number));
+    // Each path of the job has its own newest copy. The backups come newest first.
+    let mut chosen = BTreeMap::new();
+    for backup in &backups {
+        for saved in &backup.volumes {
+            let is_usable = match &copies {
+                Some(copies) => {
+                    copies.iter().any(|it| it.backup == backup.id && it.item == saved.id && it.state.is_usable())
+                }
+                None => backup.state == BackupState::Good,
+            };
+            let is_of_job = saved.id == job || names.contains(&format!("{}.{}", saved.job_type, saved.number));
+            if is_of_job && (backup.id == reference || (reference == LATEST && is_usable)) {
+                chosen.entry(&saved.path).or_insert((&backup.id, saved));
+            }
+        }
     }
-    for (copy, number) in copies {
+    if chosen.is_empty() {
+        return Err(Failure::new(format!("no backup {reference} has a volume of {job}: see `flynn -a {app} backup`")));
+    }
+
+    let mut restored = Vec::new();
+    for (backup, saved) in chosen.into_values() {
+        restored.push((controller.copy_saved_volume(app, backup, &saved.id).await?, saved.number, backup));
+    }
+    for (copy, number, backup) in restored {
         if arguments.has("--replace") {
             switch(controller, app, &copy, number).await?;
         } else {
             output::message(&format!(
                 "This detached volume has the files of {} from the backup {}:",
-                copy.path, backup.id
+                copy.path, backup
             ));
             output::print_line(&copy.id)?;
         }

@@ -9,24 +9,26 @@ use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use chrono::Utc;
-use flynn_archive::parts;
+use flynn_archive::{Key, parts};
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::{ApiState, formations};
 use flynn_destination::Bucket;
 use flynn_destination::streams::{self, Chunks};
 use flynn_endpoints::{Endpoints, Input, QueryInput};
 use flynn_store as store;
-use flynn_store::{Error, HasUuid as _, Result, invalid};
+use flynn_store::{Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::backup::{
-    AppBackup, BackupOptions, BackupOverview, BackupSettings, BackupState, Destination, StoredBackup, TimeRange,
+    ArchiveFilter, BackupOptions, BackupOverview, BackupSettings, Destination, ItemKind, SettingsOptions, StoredBackup,
+    TimeRange,
 };
 use futures_util::{FutureExt as _, StreamExt as _};
 
-use crate::archive::{self, Counts};
 use crate::location::BackupLocation;
-use crate::{archived_log, queries, schedule, source, system_apps, warnings};
+use crate::{archive, archived_log, copies, queries, schedule, source, stored_data, system_apps, warnings};
 
+const OTHER_KEY: &str = "the backups at this destination have another key, so the key that you have saved would open no later backup. \
+    Name the saved key with --key-file. To change the key on purpose, add --replace-key, and keep the old key for the old backups";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Lets the reason of a failure reach the client before its connection is broken.
 const FAILURE_DELAY: Duration = Duration::from_secs(2);
@@ -37,12 +39,13 @@ pub(super) fn endpoints() -> Endpoints {
         .post("/backups", Permission::Cluster, "Store and prove a backup (asynchronous)", start)
         .query::<BackupOptions>()
         .get("/backups/{id}/archive", Permission::Cluster, "Download a stored backup, or the latest good one", download)
+        .query::<ArchiveFilter>()
         .get("/backup-archive", Permission::Cluster, "Make a backup with volumes and network rules", stream)
         .query::<BackupOptions>()
         .put("/backup-settings", Permission::Cluster, "Change the settings of backups", configure)
+        .query::<SettingsOptions>()
         .request::<BackupSettings>()
         .delete("/held-formations", Permission::Cluster, "Start the apps of a restored cluster", start_held_formations)
-        .get("/apps/{app}/backups", Permission::App(Action::Read), "The backups of an app, newest first", list_of_app)
         .get(
             "/apps/{app}/resources/{id}/restorable-times",
             Permission::App(Action::Read),
@@ -74,18 +77,21 @@ async fn start(
 }
 
 fn tar_response(archive: Chunks) -> Response {
+    let archive = archive.flat_map(|entry| entry.map_or_else(announce_failure, streams::from_bytes));
     ([(header::CONTENT_TYPE, "application/tar")], Body::from_stream(archive)).into_response()
 }
 
-async fn download(State(api): State<ApiState>, Path(reference): Path<String>) -> Result<Response> {
-    let (id, place) = source::find(&api, &reference).await?;
-    Ok(tar_response(place.read(&api, &id).await?))
+async fn download(
+    State(api): State<ApiState>,
+    Path(reference): Path<String>,
+    QueryInput(filter): QueryInput<ArchiveFilter>,
+) -> Result<Response> {
+    Ok(tar_response(stored_data::open_whole(&api, &reference, filter.app).await?))
 }
 
 async fn stream(State(api): State<ApiState>, QueryInput(options): QueryInput<BackupOptions>) -> Result<Response> {
     system_apps::describe(&api).await?;
-    let (archive, _) = archive::stream(&api, options, Counts::Omitted);
-    Ok(tar_response(archive.flat_map(|entry| entry.map_or_else(announce_failure, streams::from_bytes)).boxed()))
+    Ok(tar_response(archive::whole(&api, options)))
 }
 
 fn announce_failure(err: io::Error) -> Chunks {
@@ -93,7 +99,11 @@ fn announce_failure(err: io::Error) -> Chunks {
     streams::from_bytes(entry).chain(tokio::time::sleep(FAILURE_DELAY).map(|()| Err(err)).into_stream()).boxed()
 }
 
-async fn configure(State(api): State<ApiState>, Input(mut settings): Input<BackupSettings>) -> Result<()> {
+async fn configure(
+    State(api): State<ApiState>,
+    QueryInput(options): QueryInput<SettingsOptions>,
+    Input(mut settings): Input<BackupSettings>,
+) -> Result<()> {
     schedule::next_time(&settings, Utc::now())?;
     let old = queries::plan(&mut *api.sql().await?).await?.settings.destination;
     if let Some(new) = &mut settings.destination {
@@ -101,7 +111,7 @@ async fn configure(State(api): State<ApiState>, Input(mut settings): Input<Backu
             Some(old) if *new == (Destination { url: old.url.clone(), ..Destination::default() }) => {
                 new.clone_from(old)
             }
-            _ => check(new).await.map_err(|err| invalid("", err.to_string()))?,
+            _ => check(old.as_ref(), new, options).await.map_err(|err| invalid("", err.to_string()))?,
         }
     }
 
@@ -113,12 +123,13 @@ async fn configure(State(api): State<ApiState>, Input(mut settings): Input<Backu
     }
 
     // The former credentials may be about to end.
-    for record in queries::list(change.sql()).await? {
-        if let (Some(BackupLocation::Bucket(former)), Some(new)) = (record.place, new)
-            && former.url == new.url
+    for copy in copies::list(change.sql(), None).await? {
+        if let (Some(BackupLocation::Bucket(former)), Some(new)) = (&copy.place, new)
+            && (former.url == new.url && former.env != new.env)
+            && (copy.has_own_file || copy.summary.kind == ItemKind::Platform)
         {
-            let place = BackupLocation::Bucket(Destination { env: new.env.clone(), ..former });
-            queries::set_place(change.sql(), &record.backup.id, Some(&place)).await?;
+            let place = BackupLocation::Bucket(Destination { env: new.env.clone(), ..former.clone() });
+            copies::set_place(change.sql(), copy.file_name(), Some(&place)).await?;
         }
     }
     change.commit().await?;
@@ -126,11 +137,30 @@ async fn configure(State(api): State<ApiState>, Input(mut settings): Input<Backu
     Ok(())
 }
 
-async fn check(destination: &Destination) -> io::Result<()> {
-    let bucket = Bucket::open(destination)?;
-    tokio::time::timeout(CHECK_TIMEOUT, bucket.check())
-        .await
-        .map_err(|_| io::Error::other("the destination does not answer"))?
+async fn check(old: Option<&Destination>, new: &Destination, options: SettingsOptions) -> io::Result<()> {
+    let bucket = Bucket::open(new)?;
+    let checking = async {
+        bucket.check().await?;
+        if options.replace_key {
+            return Ok(false);
+        }
+        match old.filter(|old| old.url == new.url) {
+            Some(old) => Ok(!is_same_key(old, new)),
+            // The folder may hold the backups of an earlier setting, or of a lost cluster.
+            None => bucket.has_other_key().await,
+        }
+    };
+
+    let checked = tokio::time::timeout(CHECK_TIMEOUT, checking).await;
+    let has_other_key = checked.map_err(|_| io::Error::other("the destination does not answer"))??;
+    if has_other_key { Err(io::Error::other(OTHER_KEY)) } else { Ok(()) }
+}
+
+/// The text of a key may have comments, and the line ends of any system.
+fn is_same_key(one: &Destination, other: &Destination) -> bool {
+    let [one, other] =
+        [one, other].map(|it| it.key.expose().lines().map(str::trim).find(|line| line.parse::<Key>().is_ok()));
+    one == other
 }
 
 async fn start_held_formations(State(api): State<ApiState>) -> Result<()> {
@@ -144,29 +174,6 @@ async fn start_held_formations(State(api): State<ApiState>) -> Result<()> {
         formations::put_back(&mut change, &app, &release, processes.0, None).await?;
         change.commit().await?;
     }
-}
-
-async fn list_of_app(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<AppBackup>>> {
-    let sql = &mut *api.sql().await?;
-    let own = store::resource::of_app(sql, app.uuid()?).await?;
-
-    let mut backups = Vec::new();
-    for record in queries::list(sql).await? {
-        let StoredBackup { id, state, created_at, .. } = record.backup;
-        if matches!(state, BackupState::Good | BackupState::Unproven) {
-            let contents = queries::contents(sql, &id).await?;
-            let resources = contents
-                .databases
-                .into_iter()
-                .map(|it| it.resource)
-                .filter(|id| own.iter().any(|it| it.id == *id))
-                .collect();
-            let volumes = contents.volumes.into_iter().filter(|volume| volume.app_id == app.id).collect();
-            backups.push(AppBackup { id, state, created_at, resources, volumes });
-        }
-    }
-    backups.retain(|backup| !backup.resources.is_empty() || !backup.volumes.is_empty());
-    Ok(Json(backups))
 }
 
 async fn restorable_times(

@@ -9,6 +9,7 @@ use flynn_core::ApiState;
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::hosts::{self, Host, host_error};
 use flynn_core::volumes::{event, managed};
+use flynn_destination::copies::ItemData;
 use flynn_destination::streams::{self, Chunks};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_instances::Watched;
@@ -20,7 +21,7 @@ use flynn_types::controller::{App, DETACHED, Volume, VolumeState, volume_meta};
 use flynn_types::error::ApiError;
 use flynn_types::host::{VolumeInfo, VolumeType};
 
-use crate::{queries, source};
+use crate::{copies, stored_data};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -40,13 +41,13 @@ async fn from_stored(
     Authorized(app): Authorized,
     Path((_, reference, id)): Path<(String, String, String)>,
 ) -> Result<Json<Volume>> {
-    let (backup, place) = source::find(&api, &reference).await?;
-    let contents = queries::contents(&mut *api.sql().await?, &backup).await?;
-    let saved = contents.volumes.into_iter().find(|saved| saved.id == id && saved.app_id == app.id);
-    let saved =
-        saved.ok_or_else(|| ApiError::object_not_found(format!("the backup has no volume {id} of this app")))?;
+    let refusal = || ApiError::object_not_found(format!("the backup has no volume {id} of this app"));
+    if !copies::volumes_of_app(&mut *api.sql().await?, &app.id).await?.contains(&id) {
+        return Err(refusal().into());
+    }
 
-    let files = source::member_of(&api, &backup, &place, &saved.member()).await?;
+    let ItemData { mut contents, data: files } = stored_data::open_item(&api, "volume", &id, &reference).await?;
+    let saved = contents.volumes.pop().filter(|saved| saved.app_id == app.id).ok_or_else(refusal)?;
     api.run_to_completion(create(api.clone(), app, saved, DETACHED, files)).await.map(Json)
 }
 

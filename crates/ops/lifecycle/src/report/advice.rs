@@ -202,6 +202,8 @@ impl Report {
         let stored = records.stored_backups.unwrap_or_default();
         self.last_good_backup = stored.last_good().and_then(|backup| backup.created_at.0);
         self.last_backup = records.last_backup.max(self.last_good_backup);
+        // The warnings about single items have no topic, because notifications report those as problems of apps.
+        self.failed_backup_copies = stored.warnings.iter().map(|warning| u32::from(warning.topic.is_none())).sum();
         self.warnings.extend(stored.warnings);
 
         // The controller knows when a backup at a destination is overdue.

@@ -39,6 +39,9 @@ impl Collector for Gauges {
             ends.encode_family(&labels)?.encode_gauge(&certificate.expires_at.timestamp())?;
         }
 
+        let help = "The databases and volumes whose last copy is not good.";
+        gauge(&mut encoder, "failed_backup_copies", help)?.encode_gauge(&report.failed_backup_copies)?;
+
         let help = "0 if there is none, or the last one failed.";
         let last_backup = report.last_backup.map_or(0, |at| at.timestamp());
         gauge(&mut encoder, "last_backup_timestamp_seconds", help)?.encode_gauge(&last_backup)

@@ -8,14 +8,16 @@ use http::Method;
 use serde_json::Value;
 
 use super::store::Store;
-use super::{assert_files, assert_rows, manual, note_time, shop, wait_for_ranges, write_numbers};
-use crate::databases::{cluster, wait_for_output};
+use super::{UNRESTORABLE, assert_files, assert_rows, manual, note_time, shop, wait_for_ranges, write_numbers};
+use crate::databases::{cluster, psql, wait_for_output};
 use crate::users_push_code::{Repository, assert_contains};
 
 const ONE_OF_EVERYTHING: &str = "flynn create -r '' blog; flynn link blog; flynn cluster network allow 192.168.7.0/24
     flynn volume add web /small --size 32MB
     flynn resource add redis; flynn redis redis-cli SET fish cod; flynn pg limit connections=70
     flynn resource add mysql; flynn mysql console -- -e 'CREATE TABLE fish SELECT 7'
+    flynn -a notes resource add redis --cache --memory 128MB
+    flynn -a notes redis redis-cli EVAL 'for i = 1, 75 do redis.call(\"SETRANGE\", i, 1000000, \"x\") end' 0
     flynn cron add @yearly echo report; flynn route add http --basic-auth ann:s3cret staff.shop.test; flynn route add tcp
     flynn team create web; flynn team quota web jobs=50; flynn access move web; flynn access protect; flynn token create deployer
     flynn user invite --team web ann@example.com; flynn meta set owner=ann; flynn notification add --topics schedule-failed slack https://chat.test/
@@ -87,11 +89,15 @@ fn lose_and_restore(earlier: fn(&Platform, &Repository<'_>, &Store)) {
     let platform = cluster(options(), DatabaseApp::IMAGES, None);
     let (user, store) = (User::at(&platform).unwrap(), Store::start());
     let shop = shop(&platform, &user);
+    shop.run("flynn create -r '' notes; flynn -a notes resource add postgres");
+    psql(&shop, "notes", "CREATE TABLE notes AS SELECT 'first' AS title");
     shop.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
     earlier(&platform, &shop, &store);
 
     shop.run(ONE_OF_EVERYTHING);
-    shop.run("flynn backup run");
+    psql(&shop, "notes", &format!("UPDATE notes SET title = 'second'; {UNRESTORABLE}"));
+    let output = shop.refused("flynn backup run");
+    assert!(output.contains("of notes (unproven)") && output.matches("Left out: a good copy").count() == 1, "{output}");
     let before = wait_until(CHANGE_TIMEOUT, "the scratch servers of the proof leave no volume", || {
         let lists = lists(&platform);
         if lists["/volumes"][2].is_null() { Ok(lists) } else { Err(lists["/volumes"].to_string()) }
@@ -115,6 +121,8 @@ fn lose_and_restore(earlier: fn(&Platform, &Repository<'_>, &Store)) {
     assert_files(&platform, &shell, "shop", 110);
     let others = "export FLYNN_APP=shop; flynn redis redis-cli GET fish; flynn mysql console -- -Ne 'SELECT * FROM fish'; flynn pg info";
     assert_contains(&shell.run(others), &["cod\n7\n", "of 70"]);
+    assert_eq!(psql(&shell, "notes", "TABLE notes"), "first");
+    assert_eq!(shell.run("flynn -a notes redis redis-cli DBSIZE"), "0\n");
 
     let after = lists(&platform);
     let changed: Vec<_> = before

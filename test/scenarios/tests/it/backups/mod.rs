@@ -3,6 +3,7 @@
 mod damage;
 mod lost_cluster;
 mod mistakes;
+mod single_items;
 mod store;
 
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};

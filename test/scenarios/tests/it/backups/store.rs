@@ -65,6 +65,13 @@ impl Store {
         format!("export AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret S3_ENDPOINT=http://{address}\n")
     }
 
+    pub(super) fn delete(&self, name: &str) {
+        let url = format!("{}/{}/{name}", self.bucket.endpoint(self.bucket.port()), self.bucket.name);
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["-fsS", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "id:secret", "-X", "DELETE", &url]);
+        assert!(curl.status().unwrap().success());
+    }
+
     /// Makes a backup, and calls `fault` with its URL before the proof. Returns the output of the command, which must fail.
     pub(super) fn back_up_with(&self, shell: &Repository<'_>, fault: impl FnOnce(&str)) -> String {
         let (trap, trapped) = mpsc::channel();

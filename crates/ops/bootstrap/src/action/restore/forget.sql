@@ -35,6 +35,10 @@ UPDATE backup_settings SET writer = DEFAULT, scheduled_after = now(), expected_s
 DELETE FROM deleted_objects USING resources WHERE id = resource_id AND external_id !~ '^/databases/|-[0-9a-f]{8}/';
 UPDATE deleted_objects SET purge_at = now();
 \endif
+SELECT to_regclass('backup_copies') IS NOT NULL AS has_backup_copies \gset
+\if :has_backup_copies
+TRUNCATE backup_copies;
+\endif
 
 -- The data that an operation was copying is from another moment than its row, so the operation is undone unless it has switched.
 SELECT to_regclass('operations') IS NOT NULL AS has_operations \gset

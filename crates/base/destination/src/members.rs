@@ -3,15 +3,16 @@
 use std::io;
 
 use flynn_archive::parts::{self, Event};
-use flynn_destination::streams::{self, Chunks};
 use futures_util::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::streams::{self, Chunks};
+
 /// Yields each member's name and bytes, and finally an error if the archive is damaged. Dropping the bytes skips a member.
 ///
 /// The bytes end with an error unless they match their checksum. They keep coming after the receiver was dropped.
-pub(crate) fn split(archive: Chunks) -> mpsc::Receiver<io::Result<(String, Chunks)>> {
+pub fn split(archive: Chunks) -> mpsc::Receiver<io::Result<(String, Chunks)>> {
     let (members, receiver) = mpsc::channel(1);
     tokio::spawn(streams::consume(archive, move |input| {
         let mut current = None;
@@ -43,4 +44,15 @@ pub(crate) fn split(archive: Chunks) -> mpsc::Receiver<io::Result<(String, Chunk
         Ok(())
     }));
     receiver
+}
+
+/// Reads an archive up to this member.
+pub async fn find(archive: Chunks, member: &str) -> io::Result<Chunks> {
+    let mut members = split(archive);
+    while let Some((name, bytes)) = members.recv().await.transpose()? {
+        if name == member {
+            return Ok(bytes);
+        }
+    }
+    Err(io::Error::other(format!("the backup lacks {member}")))
 }

@@ -1,0 +1,134 @@
+//! A lost cluster's backup is put together from the copies in its bucket, or in a host's folder.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::process::Command;
+
+use flynn_archive::Key;
+use flynn_backup::BackupFile;
+use flynn_backup::cluster::APPS;
+use flynn_backup::complete::{CONTENTS, ITEMS, ListedItem, PLATFORM};
+use flynn_destination::copies::ItemData;
+use flynn_destination::streams::{self, Chunks};
+use flynn_destination::{ArchiveWriter, Bucket, host_folder, names};
+use flynn_test_buckets::{Bucket as TestBucket, CloudProvider};
+use flynn_types::backup::{Contents, Destination, SavedVolume};
+use futures_util::TryStreamExt as _;
+
+fn open(store: &TestBucket, key: String) -> Bucket {
+    let var = |name: &str| match name {
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
+        _ => (name == "S3_ENDPOINT").then(|| store.endpoint(store.port())),
+    };
+    Bucket::open(&Destination::from_vars(&format!("s3://{}/shop", store.name), key.into(), var)).unwrap()
+}
+
+/// Returns the archive of a stored backup that lists these items.
+fn platform(items: &[&str]) -> Chunks {
+    let listed =
+        |id: &&str| ListedItem { id: (*id).to_owned(), description: (*id).to_owned(), ..ListedItem::default() };
+    let items: Vec<_> = items.iter().map(listed).collect();
+    ArchiveWriter::stream(|writer| async move {
+        writer.add(APPS, streams::from_bytes("{}")).await?;
+        writer.add(PLATFORM, streams::from_bytes("dump")).await?;
+        writer.add_json(ITEMS, &items).await?;
+        writer.add_json(CONTENTS, &Contents::default()).await
+    })
+}
+
+fn copy(item: &str, data: &str) -> Chunks {
+    let volumes = vec![SavedVolume { id: item.to_owned(), ..SavedVolume::default() }];
+    let contents = Contents { volumes, ..Contents::default() };
+    ItemData { contents, data: streams::from_bytes(data.to_owned()) }.into_archive()
+}
+
+async fn bytes_of(archive: Chunks) -> std::io::Result<Vec<u8>> {
+    Ok(archive.try_collect::<Vec<_>>().await?.concat())
+}
+
+/// Verifies a whole backup. Returns the data of each item, and what was left out.
+async fn items_of(archive: Chunks) -> (Vec<String>, Vec<String>) {
+    let backup = BackupFile::receive(bytes_of(archive).await.unwrap().as_slice(), None).unwrap();
+    let contents = backup.contents.unwrap();
+
+    let mut items = Vec::new();
+    for volume in &contents.volumes {
+        let mut text = format!("{} ", volume.id);
+        backup.archive.member(&volume.member()).unwrap().read_to_string(&mut text).unwrap();
+        items.push(text);
+    }
+    (items, contents.left_out)
+}
+
+#[tokio::test]
+async fn each_item_comes_back_from_its_own_newest_usable_copy() {
+    let store = TestBucket::create(CloudProvider::S3, "copies");
+    let bucket = open(&store, Key::generate());
+    for id in ["1-real", "2-real"] {
+        bucket.write(&names::archive(id), platform(&["fine", "failed", "unproven", "never"]), 0).await.unwrap();
+        bucket.write(&names::proof(id), streams::from_bytes(""), 0).await.unwrap();
+    }
+    for (item, ids) in
+        [("fine", "1-real 2-real 3-real 4-rehearsal"), ("failed", "1-real"), ("unproven", "1-real 2-real")]
+    {
+        for id in ids.split(' ') {
+            bucket.write(&names::copy(id, item), copy(item, id), 0).await.unwrap();
+        }
+    }
+    bucket.write(&names::unproven_mark("2-real", "unproven"), streams::from_bytes(""), 0).await.unwrap();
+
+    let (items, left_out) = items_of(bucket.whole_backup("2-real", false).await.unwrap()).await;
+    assert_eq!(items, ["fine 3-real", "failed 1-real", "unproven 1-real"]);
+    assert!(left_out.contains(&"never, which has no copy".to_owned()), "{left_out:?}");
+
+    let (items, left_out) = items_of(bucket.whole_backup("2-real", true).await.unwrap()).await;
+    assert_eq!(items, ["fine 2-real", "failed 1-real", "unproven 2-real"]);
+    assert!(left_out.contains(&"a good copy of unproven, so an unproven copy is used".to_owned()), "{left_out:?}");
+
+    bucket.delete(&names::archive("2-real")).await.unwrap();
+    assert_eq!(bucket.last_good_backup().await.unwrap(), "1-real");
+    assert!(!bucket.has_other_key().await.unwrap());
+    assert!(open(&store, Key::generate()).has_other_key().await.unwrap());
+}
+
+async fn store_on_host(backups: &Path, id: &str, archive: Chunks) {
+    std::fs::create_dir(backups.join(id)).unwrap();
+    std::fs::write(backups.join(id).join("cluster.tar"), bytes_of(archive).await.unwrap()).unwrap();
+}
+
+#[tokio::test]
+async fn the_folder_of_a_host_is_a_whole_backup_but_its_first_file_is_not() {
+    let (folder, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (file, copied) = (folder.path().join("2-a/cluster.tar"), elsewhere.path().join("saved.tar"));
+    store_on_host(folder.path(), "2-a", platform(&["uploads"])).await;
+    for id in ["1-a", "2-a", "3-a"] {
+        store_on_host(folder.path(), &names::on_host(id, "uploads"), copy("uploads", id)).await;
+    }
+
+    assert_eq!(items_of(host_folder::whole_backup(&file).unwrap().unwrap()).await.0, ["uploads 2-a"]);
+
+    std::fs::copy(&file, &copied).unwrap();
+    assert!(host_folder::whole_backup(&copied).is_err());
+    assert!(BackupFile::open(&copied, None).unwrap_err().to_string().starts_with("this file has only the platform"));
+}
+
+#[tokio::test]
+async fn a_changed_copy_is_noticed() {
+    let mut bytes = bytes_of(copy("uploads", "the files")).await.unwrap();
+    let at = bytes.windows(9).position(|window| window == b"the files").unwrap();
+    bytes[at] ^= 1;
+
+    let copy = ItemData::from_archive(streams::from_bytes(bytes)).await.unwrap();
+    assert!(bytes_of(copy.data).await.unwrap_err().to_string().contains("cannot be read back"));
+}
+
+#[tokio::test]
+async fn tar_gets_the_data_out_of_a_large_copy() {
+    let (folder, data) = (tempfile::tempdir().unwrap(), "0123456".repeat(500_000));
+    store_on_host(folder.path(), "copy", copy("uploads", &data)).await;
+
+    let mut tar = Command::new("tar");
+    tar.args(["-xO", "--exclude", "*.json*", "--exclude", "*.sha256", "-f"])
+        .arg(folder.path().join("copy/cluster.tar"));
+    assert!(tar.output().unwrap().stdout == data.as_bytes());
+}

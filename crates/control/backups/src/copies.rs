@@ -1,0 +1,232 @@
+//! `backup_copies`, and the items that lie in the archive of a backup instead of a file of their own.
+
+use chrono::{DateTime, Utc};
+use flynn_backup::complete::ListedItem;
+use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_store::{Columns as _, Result, all};
+use flynn_types::backup::{BackupCopy, BackupState, Contents, CopyState, ItemKind, StoredBackup};
+use flynn_types::engine::TenantId;
+use sqlx::postgres::PgRow;
+use sqlx::types::Json;
+use sqlx::{PgConnection, Row as _};
+
+use crate::location::{BackupLocation, FileName};
+use crate::queries::{self, MISSING, Record};
+
+#[derive(Clone)]
+pub(crate) struct StoredCopy {
+    pub(crate) summary: BackupCopy,
+    /// Lists only this item. It is empty if the item could not be read.
+    pub(crate) contents: Contents,
+    /// `None` if it has no file.
+    pub(crate) place: Option<BackupLocation>,
+    /// Is `false` for the platform, for the databases in its server, and for the items of a backup of an earlier release.
+    pub(crate) has_own_file: bool,
+    pub(crate) gone_since: Option<DateTime<Utc>>,
+}
+
+impl StoredCopy {
+    pub(crate) fn file_name(&self) -> FileName<'_> {
+        FileName { backup: &self.summary.backup, item: self.has_own_file.then_some(&self.summary.item) }
+    }
+}
+
+fn stored_copy(row: &PgRow) -> sqlx::Result<StoredCopy> {
+    let mut summary = BackupCopy::default();
+    summary.backup = row.try_get("backup_id")?;
+    summary.kind = row.parsed("kind")?;
+    summary.item = row.id("item")?;
+    summary.description = row.try_get("description")?;
+    summary.state = row.parsed("state")?;
+    summary.created_at = row.time("created_at")?.unwrap_or_default();
+    summary.size_bytes = row.try_get::<i64, _>("size_bytes")?.unsigned_abs();
+    summary.error = row.try_get("error")?;
+    if row.try_get("is_missing")? {
+        (summary.state, summary.error) = (CopyState::Missing, MISSING.to_owned());
+    }
+
+    Ok(StoredCopy {
+        summary,
+        contents: row.json("contents")?,
+        // An earlier version leaves this column out when it rotates the key. One such row must not stop all backups.
+        place: decrypt_json(row, "place").unwrap_or_default(),
+        has_own_file: true,
+        gone_since: row.try_get("gone_since")?,
+    })
+}
+
+/// Returns the copies of all backups, newest first. With `items`, returns only the copies of those.
+pub(crate) async fn list(sql: &mut PgConnection, items: Option<&[String]>) -> Result<Vec<StoredCopy>> {
+    let rows = sqlx::query("SELECT * FROM backup_copies WHERE $1::text[] IS NULL OR item = ANY($1::uuid[])");
+    let mut copies = all(&rows.bind(items).fetch_all(&mut *sql).await?, stored_copy)?;
+
+    for record in queries::list(sql).await? {
+        let contents = queries::contents(sql, &record.backup.id).await?;
+        let mut in_archive = in_archive(&record, contents);
+        in_archive.retain(|copy| items.is_none_or(|items| items.contains(&copy.summary.item)));
+        copies.extend(in_archive);
+    }
+
+    copies.sort_by(|one, other| {
+        let (one, other) = (&one.summary, &other.summary);
+        (&other.backup, one.kind, &one.description).cmp(&(&one.backup, other.kind, &other.description))
+    });
+    Ok(copies)
+}
+
+/// Returns the platform and the other items in the archive of a backup. They all share the archive's fate.
+fn in_archive(record: &Record, contents: Contents) -> Vec<StoredCopy> {
+    let mut summary = BackupCopy::default();
+    summary.backup.clone_from(&record.backup.id);
+    summary.created_at = record.backup.created_at;
+    summary.error.clone_from(&record.backup.error);
+    summary.state = match record.backup.state {
+        _ if record.is_missing => CopyState::Missing,
+        BackupState::Waiting | BackupState::Writing => CopyState::Writing,
+        BackupState::Proving => CopyState::Stored,
+        BackupState::Good => CopyState::Good,
+        BackupState::Unproven => CopyState::Unproven,
+        BackupState::Failed | BackupState::Skipped => CopyState::Failed,
+    };
+
+    let mut items = vec![(ItemKind::Platform, String::new(), "the platform".to_owned(), Contents::default())];
+    for saved in contents.databases {
+        let provider = TenantId::parse(&saved.external_id).map_or("postgres", |id| id.instance.engine.provider);
+        let description = format!("the {provider} resource {} of {}", saved.resource, saved.app);
+        items.push((
+            ItemKind::Database,
+            saved.resource.clone(),
+            description,
+            Contents { databases: vec![saved], ..Contents::default() },
+        ));
+    }
+    for saved in contents.volumes {
+        let description = format!("the volume {} at {}", saved.id, saved.path);
+        items.push((
+            ItemKind::Volume,
+            saved.id.clone(),
+            description,
+            Contents { volumes: vec![saved], ..Contents::default() },
+        ));
+    }
+
+    let mut copies = Vec::new();
+    for (kind, item, description, contents) in items {
+        let mut summary = summary.clone();
+        (summary.kind, summary.item, summary.description) = (kind, item, description);
+        summary.size_bytes = if kind == ItemKind::Platform { record.archive_bytes } else { 0 };
+        copies.push(StoredCopy {
+            summary,
+            contents,
+            place: record.place.clone(),
+            has_own_file: false,
+            gone_since: None,
+        });
+    }
+    copies
+}
+
+/// Returns the ids of the volumes that an app has, or has had.
+pub(crate) async fn volumes_of_app(sql: &mut PgConnection, app_id: &str) -> Result<Vec<String>> {
+    let query = sqlx::query_scalar("SELECT volume_id::text FROM volumes WHERE app_id = $1::uuid");
+    Ok(query.bind(app_id).fetch_all(sql).await?)
+}
+
+pub(crate) async fn begin(
+    sql: &mut PgConnection,
+    backup: &StoredBackup,
+    item: &ListedItem,
+    place: &BackupLocation,
+) -> Result<()> {
+    let insert = sqlx::query(
+        "INSERT INTO backup_copies (backup_id, created_at, item, kind, description, place) VALUES ($1, $2, $3::uuid, $4, $5, $6)",
+    );
+    let insert = insert.bind(&backup.id).bind(backup.created_at.0).bind(&item.id).bind(item.kind.as_str());
+    insert.bind(&item.description).bind(encrypt_json("place", place)).execute(sql).await?;
+    Ok(())
+}
+
+pub(crate) async fn set_contents(
+    sql: &mut PgConnection,
+    name: FileName<'_>,
+    contents: &Contents,
+    size_bytes: u64,
+) -> Result<()> {
+    let update =
+        sqlx::query("UPDATE backup_copies SET contents = $3, size_bytes = $4 WHERE backup_id = $1 AND item = $2::uuid");
+    update.bind(name.backup).bind(name.item).bind(Json(contents)).bind(size_bytes.cast_signed()).execute(sql).await?;
+    Ok(())
+}
+
+/// Changes nothing once the copy has a result, which the successor of a deposed controller may have recorded.
+pub(crate) async fn set_state(sql: &mut PgConnection, name: FileName<'_>, state: CopyState, error: &str) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE backup_copies SET state = $3, error = $4
+         WHERE backup_id = $1 AND item = $2::uuid AND state IN ('writing', 'stored') AND error = ''",
+    );
+    update.bind(name.backup).bind(name.item).bind(state.as_str()).bind(queries::one_line(error)).execute(sql).await?;
+    Ok(())
+}
+
+/// Gives every copy without a result this error. Those that are complete stay usable.
+pub(crate) async fn end_unfinished(sql: &mut PgConnection, error: &str) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE backup_copies SET error = $1, state = CASE state WHEN 'writing' THEN 'failed' ELSE state END
+         WHERE state IN ('writing', 'stored') AND error = ''",
+    );
+    update.bind(error).execute(sql).await?;
+    Ok(())
+}
+
+/// Records which items still exist.
+pub(crate) async fn note_present(sql: &mut PgConnection, items: &[&str]) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE backup_copies SET gone_since = CASE WHEN gone_since IS NULL THEN now() END
+         WHERE (gone_since IS NULL) <> (item IN (SELECT unnest($1::text[])::uuid))",
+    );
+    update.bind(items).execute(sql).await?;
+    Ok(())
+}
+
+/// Also takes the name of a backup's own archive.
+pub(crate) async fn set_missing(sql: &mut PgConnection, name: FileName<'_>, is_missing: bool) -> Result<()> {
+    let statement = match name.item {
+        Some(_) => "UPDATE backup_copies SET is_missing = $3 WHERE backup_id = $1 AND item = $2::uuid",
+        None => "UPDATE stored_backups SET is_missing = $3 WHERE id = $1 AND $2::text IS NULL",
+    };
+    sqlx::query(statement).bind(name.backup).bind(name.item).bind(is_missing).execute(sql).await?;
+    Ok(())
+}
+
+pub(crate) async fn set_place(
+    sql: &mut PgConnection,
+    name: FileName<'_>,
+    place: Option<&BackupLocation>,
+) -> Result<()> {
+    let Some(item) = name.item else { return queries::set_place(sql, name.backup, place).await };
+    let update = sqlx::query("UPDATE backup_copies SET place = $3 WHERE backup_id = $1 AND item = $2::uuid");
+    update.bind(name.backup).bind(item).bind(encrypt_json("place", &place)).execute(sql).await?;
+    Ok(())
+}
+
+pub(crate) async fn delete(sql: &mut PgConnection, name: FileName<'_>) -> Result<()> {
+    let Some(item) = name.item else { return queries::delete(sql, name.backup).await };
+    let delete = sqlx::query("DELETE FROM backup_copies WHERE backup_id = $1 AND item = $2::uuid");
+    delete.bind(name.backup).bind(item).execute(sql).await?;
+    Ok(())
+}
+
+/// Returns whether a backup has a copy that is not good, although the item's copy before it was.
+pub(crate) async fn has_new_failure(sql: &mut PgConnection, backup: &str) -> Result<bool> {
+    let query = sqlx::query_scalar(
+        "SELECT EXISTS (SELECT FROM backup_copies c WHERE backup_id = $1 AND (error <> '' OR is_missing) AND coalesce((
+           SELECT error = '' AND NOT is_missing FROM backup_copies WHERE item = c.item AND backup_id < $1
+           ORDER BY backup_id DESC LIMIT 1), true))",
+    );
+    Ok(query.bind(backup).fetch_one(sql).await?)
+}
+
+/// Returns the description of each item whose last copy is not good, with the reason.
+pub(crate) async fn problems(sql: &mut PgConnection) -> Result<Vec<(String, String)>> {
+    Ok(sqlx::query_as("SELECT DISTINCT description, reason FROM backup_problems ORDER BY 1").fetch_all(sql).await?)
+}

@@ -1,0 +1,70 @@
+//! Deletes the backups and copies that have expired, and the remains of those that have failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chrono::Utc;
+use flynn_core::ApiState;
+use flynn_store::Result;
+use flynn_types::backup::{BackupCopy, CopyState, ItemKind};
+use tracing::warn;
+
+use crate::copies::{self, StoredCopy};
+use crate::location::NO_ROOM;
+use crate::queries;
+use crate::retention::{self, History};
+
+pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
+    let settings = queries::plan(&mut *api.sql().await?).await?.settings;
+    let mut files = copies::list(&mut *api.sql().await?, None).await?;
+    files.retain(|copy| copy.has_own_file || copy.summary.kind == ItemKind::Platform);
+
+    let mut by_item: BTreeMap<&str, Vec<&StoredCopy>> = BTreeMap::new();
+    for copy in &files {
+        by_item.entry(&copy.summary.item).or_default().push(copy);
+    }
+    let histories = by_item.iter().map(|(item, copies)| (*item, history(copies))).collect();
+    let expired = retention::expired(&histories, &settings, Utc::now());
+
+    let mut broken_places = BTreeSet::new();
+    for copy in &files {
+        let BackupCopy { item, backup, state, .. } = &copy.summary;
+        let is_expired = expired.contains(&(item, backup));
+        if !is_expired && (*state != CopyState::Failed || copy.place.is_none()) {
+            continue;
+        }
+
+        if let Some(place) = &copy.place {
+            if broken_places.contains(place.name()) {
+                continue;
+            }
+            if let Err(err) = place.delete(api, copy.file_name()).await {
+                warn!(
+                    backup,
+                    item,
+                    err = err.message(),
+                    "cannot delete an old backup: trying again after the next one"
+                );
+                broken_places.insert(place.name());
+                continue;
+            }
+        }
+
+        let sql = &mut *api.sql().await?;
+        if is_expired {
+            copies::delete(sql, copy.file_name()).await?;
+        } else {
+            copies::set_place(sql, copy.file_name(), None).await?;
+        }
+    }
+    Ok(())
+}
+
+fn history<'a>(copies: &[&'a StoredCopy]) -> History<'a> {
+    let mut history = History { gone_since: copies.first().and_then(|copy| copy.gone_since), ..History::default() };
+    for copy in copies.iter().filter(|copy| copy.summary.state != CopyState::Writing) {
+        let is_on_host = copy.place.as_ref().is_some_and(|place| !place.name().contains("://"));
+        history.copies.push((&copy.summary, is_on_host));
+    }
+    history.needs_room = history.copies.first().is_some_and(|(last, _)| last.error.starts_with(NO_ROOM));
+    history
+}

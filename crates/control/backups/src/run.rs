@@ -1,0 +1,233 @@
+//! Makes one backup: saves the platform and each item, and then proves them.
+//!
+//! Everything is saved before anything is proven, so that the data is safe as early as possible.
+
+use std::time::Duration;
+
+use flynn_core::ApiState;
+use flynn_destination::copies::ItemData;
+use flynn_instances::tenant;
+use flynn_store as store;
+use flynn_store::Result;
+use flynn_types::backup::{BackupState, Contents, CopyState, ItemKind, StoredBackup};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use tracing::warn;
+
+use crate::failure::failure;
+use crate::items::{Item, Listing, Precision};
+use crate::location::{self, BackupLocation, FileName, NO_ROOM};
+use crate::proof::{self, Prover, Verdict};
+use crate::queries::{self, Record};
+use crate::{archive, copies};
+
+/// One slow item leaves the other lane to all the rest.
+const MAX_CONCURRENT_ITEMS: usize = 2;
+/// An item that trickles on for longer must not keep the next night's backup from starting.
+const ITEM_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+/// The files of a busy volume may be quiet for the next attempt.
+const MAX_EXACT_ATTEMPTS: usize = 3;
+
+struct Run<'a> {
+    api: &'a ApiState,
+    backup: &'a StoredBackup,
+    place: BackupLocation,
+    /// No file of this backup is larger.
+    expected_bytes: u64,
+}
+
+/// A copy that waits for its proof.
+struct Written<'a> {
+    item: &'a Item,
+    contents: Contents,
+}
+
+/// Fails if the platform's copy is not good. The items record their own results.
+///
+/// `outcome` is the backup's final state if this function ends now.
+pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupState) -> Result<()> {
+    let id = &record.backup.id;
+    set_state(api, id, BackupState::Writing, "").await?;
+    let destination = queries::plan(&mut *api.sql().await?).await?.settings.destination;
+    let place = BackupLocation::choose(api, destination).await?;
+    queries::set_place(&mut *api.sql().await?, id, Some(&place)).await?;
+    let run = Run { api, backup: &record.backup, place, expected_bytes: location::used_bytes(api).await? };
+
+    let platform = run.save_platform().await.map_err(store::Error::message);
+    match &platform {
+        Ok(_) => *outcome = BackupState::Unproven,
+        Err(reason) if reason.starts_with(NO_ROOM) => {
+            *outcome = BackupState::Skipped;
+            return Err(failure(reason));
+        }
+        // A place that takes nothing is the operator's problem, not that of every app.
+        Err(reason) if !run.place.takes_files(api).await => return Err(failure(reason)),
+        Err(_) => {}
+    }
+
+    let items = run.items_to_save(record).await?;
+    let saving: Vec<_> = items.iter().map(|item| run.save_item(item).boxed()).collect();
+    let written: Vec<_> = stream::iter(saving).buffer_unordered(MAX_CONCURRENT_ITEMS).try_collect().await?;
+
+    let mut platform = platform.map_err(failure);
+    if let Ok(contents) = &platform {
+        set_state(api, id, BackupState::Proving, "").await?;
+        platform = run.prove_platform(contents).await.and(platform);
+    }
+    run.prove_items(written.into_iter().flatten().collect()).await?;
+
+    platform?;
+    run.place.mark_good(id).await?;
+    *outcome = BackupState::Good;
+    Ok(())
+}
+
+pub(crate) async fn set_state(api: &ApiState, id: &str, state: BackupState, error: &str) -> Result<()> {
+    let is_ours = queries::set_state(&mut *api.sql().await?, id, state, error).await?;
+    if is_ours { Ok(()) } else { Err(failure("another controller has taken over")) }
+}
+
+impl Run<'_> {
+    async fn save_platform(&self) -> Result<Contents> {
+        let (archive, contents) = archive::platform(self.api);
+        let size =
+            self.place.write(self.api, FileName::of_backup(&self.backup.id), archive, self.expected_bytes).await?;
+
+        let contents = contents.await.map_err(std::io::Error::other)?;
+        queries::set_contents(&mut *self.api.sql().await?, &self.backup.id, &contents, size).await?;
+        Ok(contents)
+    }
+
+    async fn prove_platform(&self, contents: &Contents) -> Result<()> {
+        let archive = self.place.read(self.api, FileName::of_backup(&self.backup.id)).await?;
+        proof::prove_platform(self.api, archive.ok_or_else(|| failure(queries::MISSING))?, contents).await
+    }
+
+    async fn items_to_save(&self, record: &Record) -> Result<Vec<Item>> {
+        let items = Listing::read(self.api).await?.items;
+        let ids: Vec<&str> = items.iter().map(|item| &*item.listed.id).collect();
+        copies::note_present(&mut *self.api.sql().await?, &ids).await?;
+
+        let mut wanted = Vec::new();
+        for item in items {
+            if item.listed.kind == ItemKind::Volume && record.options.without_volumes {
+                self.leave_out(&item, "as requested").await?;
+            } else {
+                wanted.push(item);
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn name_of<'a>(&'a self, item: &'a Item) -> FileName<'a> {
+        FileName::of_copy(&self.backup.id, &item.listed.id)
+    }
+
+    /// Returns `None` if there is nothing to prove. Fails only if the result cannot be recorded.
+    async fn save_item<'a>(&self, item: &'a Item) -> Result<Option<Written<'a>>> {
+        if archive::was_deleted(self.api, &item.listed).await? {
+            return Ok(None);
+        }
+        copies::begin(&mut *self.api.sql().await?, self.backup, &item.listed, &self.place).await?;
+
+        let writing = tokio::time::timeout(ITEM_TIMEOUT, self.write_best_copy(item).boxed());
+        match writing.await.unwrap_or_else(|_| Err(failure("it took more than 12 hours"))) {
+            Ok((contents, None)) => {
+                self.record(item, CopyState::Stored, "").await?;
+                return Ok(Some(Written { item, contents }));
+            }
+            Ok((_, Some(doubt))) => self.record(item, CopyState::Unproven, &doubt).await?,
+            Err(err) => self.record(item, CopyState::Failed, &err.message()).await?,
+        }
+        Ok(None)
+    }
+
+    /// Returns the contents of the copy, and what is uncertain about it.
+    async fn write_best_copy(&self, item: &Item) -> Result<(Contents, Option<String>)> {
+        if item.is_half_restored {
+            return Err(failure("the restore of its app is unfinished: repeat `flynn cluster restore`"));
+        }
+        if item.listed.kind == ItemKind::Database {
+            let resource =
+                store::resource::get(&mut *self.api.sql().await?, store::parse_uuid(&item.listed.id)?).await?;
+            tenant::check_loaded(&mut *self.api.sql().await?, &resource).await?;
+            return Ok((self.write_copy(item, Precision::Exact).await?, None));
+        }
+
+        let mut reason = String::new();
+        for _ in 0..MAX_EXACT_ATTEMPTS {
+            match self.write_copy(item, Precision::Exact).await {
+                Ok(contents) => return Ok((contents, None)),
+                Err(err) => reason = err.message(),
+            }
+            if reason.starts_with(NO_ROOM) {
+                return Err(failure(reason));
+            }
+        }
+
+        // The mark comes first, so that no interruption can leave this copy without it.
+        self.place.mark_unproven(&self.backup.id, &item.listed.id).await?;
+        let contents = self.write_copy(item, Precision::BestEffort).await?;
+        Ok((contents, Some(format!("its files may be from different moments: {reason}"))))
+    }
+
+    async fn write_copy(&self, item: &Item, precision: Precision) -> Result<Contents> {
+        let copy = item.read(self.api, precision).await?;
+        let contents = copy.contents.clone();
+
+        let size = self.place.write(self.api, self.name_of(item), copy.into_archive(), self.expected_bytes).await?;
+        copies::set_contents(&mut *self.api.sql().await?, self.name_of(item), &contents, size).await?;
+        Ok(contents)
+    }
+
+    async fn prove_items(&self, mut written: Vec<Written<'_>>) -> Result<()> {
+        // The databases of one engine then follow each other, and share one scratch server.
+        written.sort_by_key(|it| it.contents.databases.first().map(|saved| saved.external_id.clone()));
+        let databases = written.iter().flat_map(|it| it.contents.databases.clone()).collect();
+        let mut prover = Prover::new(self.api, databases);
+
+        for Written { item, .. } in written {
+            match self.prove_item(&mut prover, item).await {
+                Verdict::Good => self.record(item, CopyState::Good, "").await?,
+                Verdict::Untested(reason) => {
+                    self.record(item, CopyState::Stored, &format!("it could not be proven: {reason}")).await?;
+                }
+                Verdict::Bad(reason) => {
+                    self.record(item, CopyState::Unproven, &reason).await?;
+                    if let Err(err) = self.place.mark_unproven(&self.backup.id, &item.listed.id).await {
+                        warn!(item = item.listed.id, err = err.message(), "cannot mark a copy as unproven");
+                    }
+                }
+            }
+        }
+        prover.remove_scratch().await
+    }
+
+    async fn prove_item(&self, prover: &mut Prover<'_>, item: &Item) -> Verdict {
+        let archive = match self.place.read(self.api, self.name_of(item)).await {
+            Ok(Some(archive)) => archive,
+            Ok(None) => return Verdict::Bad(queries::MISSING.to_owned()),
+            Err(err) => return Verdict::Untested(err.message()),
+        };
+        match ItemData::from_archive(archive).await {
+            Ok(copy) => prover.prove(copy).boxed().await,
+            Err(err) => Verdict::Bad(err.to_string()),
+        }
+    }
+
+    async fn record(&self, item: &Item, state: CopyState, error: &str) -> Result<()> {
+        copies::set_state(&mut *self.api.sql().await?, self.name_of(item), state, error).await?;
+        if error.is_empty() {
+            return Ok(());
+        }
+
+        // Earlier clients know only this list.
+        warn!(id = self.backup.id, item = item.listed.id, %state, error, "a copy is not good");
+        let text = format!("a good copy of {} ({state}): {error}", item.listed.description);
+        queries::add_left_out(&mut *self.api.sql().await?, &self.backup.id, &text).await
+    }
+
+    async fn leave_out(&self, item: &Item, reason: &str) -> Result<()> {
+        let text = format!("{}, {reason}", item.listed.description);
+        queries::add_left_out(&mut *self.api.sql().await?, &self.backup.id, &text).await
+    }
+}

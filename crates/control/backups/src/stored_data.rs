@@ -1,0 +1,188 @@
+//! Finds and opens what stored backups hold: the copy of one item, or a whole backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use flynn_backup::complete::{self, PLATFORM};
+use flynn_core::ApiState;
+use flynn_destination::copies::{Candidate, ItemData, assemble, choose};
+use flynn_destination::members;
+use flynn_destination::streams::Chunks;
+use flynn_store::Result;
+use flynn_types::backup::{BackupCopy, CopyState, ItemKind, LATEST};
+use flynn_types::error::ApiError;
+
+use crate::audit;
+use crate::copies::{self, StoredCopy};
+
+/// Returns the copy that `reference` names among those of one item, which come newest first, or the reason why there is none.
+fn select<'a>(copies: &[&'a BackupCopy], reference: &str) -> Result<&'a BackupCopy, String> {
+    if reference != LATEST {
+        return match copies.iter().find(|it| it.backup == reference) {
+            Some(copy) if copy.state.has_data() => Ok(copy),
+            Some(copy) => {
+                Err(format!("its copy in the backup {reference} is not usable ({}): {}", copy.state, copy.error))
+            }
+            None => Err(format!("there is no backup {reference} of it: see `flynn backup copies`")),
+        };
+    }
+
+    if let Some(copy) = copies.iter().find(|it| it.state.is_usable()) {
+        return Ok(copy);
+    }
+    let newest = copies.iter().find(|it| it.state == CopyState::Unproven).or(copies.first());
+    Err(match newest {
+        Some(copy) if copy.state == CopyState::Unproven => {
+            format!("there is no good backup of it: to try an unproven copy, name the backup {}", copy.backup)
+        }
+        Some(copy) if !copy.error.is_empty() => {
+            format!("there is no good backup of it, and its last copy is not usable ({}): {}", copy.state, copy.error)
+        }
+        None => "there is no good backup of it yet: if it has replaced another, name that".to_owned(),
+        _ => "there is no good backup of it yet".to_owned(),
+    })
+}
+
+/// Opens the file with the copy of an item. A file that turns out to be missing is recorded, and `latest` passes over it.
+async fn open_file(api: &ApiState, item: &str, reference: &str) -> Result<Result<(StoredCopy, Chunks), String>> {
+    // A file may have come back since the last audit, for example with its host.
+    let mut copies = copies_of(api, item).await?;
+    let mut has_audited = copies.iter().any(|copy| copy.summary.state == CopyState::Missing);
+    if has_audited {
+        audit::check_files(api).await?;
+        copies = copies_of(api, item).await?;
+    }
+
+    // The platform counts only after its proof, because the items of its backup are not complete before that.
+    if item.is_empty() && reference == LATEST {
+        copies.retain(|copy| copy.summary.state != CopyState::Stored);
+    }
+
+    loop {
+        let summaries: Vec<_> = copies.iter().map(|copy| &copy.summary).collect();
+        let backup = match select(&summaries, reference) {
+            Ok(copy) => copy.backup.clone(),
+            Err(reason) => return Ok(Err(reason)),
+        };
+        let copy = copies.iter_mut().find(|copy| copy.summary.backup == backup).expect("it was selected among them");
+        if let Some(file) = read(api, copy).await? {
+            return Ok(Ok((copy.clone(), file)));
+        }
+
+        (copy.summary.state, copy.summary.error) = (CopyState::Missing, crate::queries::MISSING.to_owned());
+        if !std::mem::replace(&mut has_audited, true) {
+            audit::check_files(api).await?;
+        }
+    }
+}
+
+/// The platform has the empty id.
+async fn copies_of(api: &ApiState, item: &str) -> Result<Vec<StoredCopy>> {
+    let ids = [item.to_owned()];
+    let mut copies = copies::list(&mut *api.sql().await?, (!item.is_empty()).then_some(&ids)).await?;
+    copies.retain(|copy| copy.summary.item == item);
+    Ok(copies)
+}
+
+async fn read(api: &ApiState, copy: &StoredCopy) -> Result<Option<Chunks>> {
+    match &copy.place {
+        Some(place) => place.read(api, copy.file_name()).await,
+        None => Ok(None),
+    }
+}
+
+/// For a database in the platform's server, the data is the dump of that whole server.
+async fn unpack(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
+    if copy.has_own_file {
+        return ItemData::from_archive(file).await;
+    }
+    let member = complete::data_members(&copy.contents).next().unwrap_or_else(|| PLATFORM.to_owned());
+    Ok(ItemData { contents: copy.contents.clone(), data: members::find(file, &member).await? })
+}
+
+/// Opens the copy of a resource or a volume. `reference` is the id of a backup, or `latest`.
+pub(crate) async fn open_item(api: &ApiState, what: &str, item: &str, reference: &str) -> Result<ItemData> {
+    match open_file(api, item, reference).await? {
+        Ok((copy, file)) => Ok(unpack(&copy, file).await?),
+        Err(reason) => {
+            Err(ApiError::object_not_found(format!("cannot restore the {what} {item}, because {reason}")).into())
+        }
+    }
+}
+
+/// Returns a backup as one archive. With `app`, it has only the databases and volumes of the app that had this name.
+pub(crate) async fn open_whole(api: &ApiState, reference: &str, app: Option<String>) -> Result<Chunks> {
+    let (platform, archive) = match open_file(api, "", reference).await? {
+        Ok(opened) => opened,
+        Err(_) if reference == LATEST => return Err(ApiError::object_not_found("there is no good backup yet").into()),
+        Err(_) => {
+            let text = format!("there is no backup {reference} that can be read: see `flynn backup`");
+            return Err(ApiError::object_not_found(text).into());
+        }
+    };
+
+    let mut by_item: BTreeMap<String, Vec<StoredCopy>> = BTreeMap::new();
+    for copy in copies::list(&mut *api.sql().await?, None).await? {
+        if copy.summary.kind != ItemKind::Platform && copy.summary.state.has_data() {
+            by_item.entry(copy.summary.item.clone()).or_default().push(copy);
+        }
+    }
+
+    let named = Arc::new((reference != LATEST).then(|| reference.to_owned()));
+    let api = api.clone();
+    Ok(assemble(platform.summary.backup, archive, app, move |item| {
+        open_best(api.clone(), by_item.get(&item).cloned().unwrap_or_default(), named.clone())
+    }))
+}
+
+async fn open_best(
+    api: ApiState,
+    mut copies: Vec<StoredCopy>,
+    named: Arc<Option<String>>,
+) -> std::io::Result<Option<(Candidate, ItemData)>> {
+    loop {
+        let mut candidates = Vec::new();
+        for StoredCopy { summary, .. } in &copies {
+            candidates.push(Candidate { backup: summary.backup.clone(), is_usable: summary.state.is_usable() });
+        }
+        let Some(chosen) = choose(candidates, named.as_deref()) else { return Ok(None) };
+
+        let at = copies.iter().position(|copy| copy.summary.backup == chosen.backup).expect("it was chosen among them");
+        let copy = copies.remove(at);
+        match read(&api, &copy).await? {
+            Some(file) => return Ok(Some((chosen, unpack(&copy, file).await?))),
+            None => copies::set_missing(&mut *api.sql().await?, copy.file_name(), true).await?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use CopyState::{Failed, Good, Missing, Stored, Unproven, Writing};
+
+    use super::*;
+
+    /// The backups are numbered from 0, newest first.
+    fn selected(states: &[CopyState], reference: &str) -> Result<String, String> {
+        let mut copies = Vec::new();
+        for (number, state) in states.iter().enumerate() {
+            let mut copy = BackupCopy::default();
+            (copy.backup, copy.state, copy.error) = (number.to_string(), *state, "broken".to_owned());
+            copies.push(copy);
+        }
+        select(&Vec::from_iter(&copies), reference).map(|copy| copy.backup.clone())
+    }
+
+    #[test]
+    fn latest_is_the_newest_copy_that_is_complete_and_has_not_failed_its_proof() {
+        assert_eq!(selected(&[Writing, Failed, Missing, Unproven, Good, Good], LATEST).unwrap(), "4");
+        assert_eq!(selected(&[Stored, Good], LATEST).unwrap(), "0");
+    }
+
+    #[test]
+    fn an_unproven_copy_is_restored_only_by_its_id() {
+        assert!(selected(&[Failed, Unproven], LATEST).unwrap_err().ends_with("name the backup 1"));
+        assert_eq!(selected(&[Failed, Unproven], "1").unwrap(), "1");
+        assert!(selected(&[Failed, Good], "0").unwrap_err().ends_with("(failed): broken"));
+    }
+}
