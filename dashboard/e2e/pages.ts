@@ -1,6 +1,15 @@
 import type { Visit } from "./visit.ts";
 
-const SETTINGS = ["Domains", "Databases", "Volumes", "Scheduled jobs", "Deploy on push", "Access", "General"];
+const SETTINGS = [
+  "Domains",
+  "Databases",
+  "Volumes",
+  "Backups",
+  "Scheduled jobs",
+  "Deploy on push",
+  "Access",
+  "General",
+];
 const OTHER_PAGES = ["Cluster", "Command line", "People", "Tokens", "Notifications", "Audit log", "Teams"];
 
 /** Opens each page by the links that lead to it. The app must have a build. */

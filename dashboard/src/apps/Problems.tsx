@@ -13,7 +13,8 @@ const SHOWN_AT_FIRST = 2;
 export function Problems() {
   // Every new cluster lacks a backup. The page Cluster says so, but a warning should not be the first thing to see.
   const problems =
-    useApi("get", "/problems", undefined, POLL_ONLY).data?.filter(({ topic }) => topic !== "no-backup") ?? [];
+    useApi("get", "/problems", undefined, POLL_ONLY).data?.filter(({ topic, app }) => topic !== "no-backup" || app) ??
+    [];
   const [limit, setLimit] = useState(SHOWN_AT_FIRST);
   if (problems.length === 0) return null;
 

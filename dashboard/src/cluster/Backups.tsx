@@ -29,7 +29,7 @@ export function Backups() {
   return (
     <Section
       title="Backups"
-      description="A backup is good once the cluster has read it back and restored its databases."
+      description="A backup is good once the cluster has restored its copy of the platform. Each app’s settings list the copies of its data."
       actions={
         query.data && (
           <>

@@ -30,6 +30,7 @@ export const APP_SETTINGS = [
   { path: "/settings/domains", label: "Domains", keywords: "routes dns certificates" },
   { path: "/settings/databases", label: "Databases", keywords: "postgres resources" },
   { path: "/settings/volumes", label: "Volumes", keywords: "disks storage" },
+  { path: "/settings/backups", label: "Backups", keywords: "copies restore" },
   { path: "/settings/schedules", label: "Scheduled jobs", keywords: "cron" },
   { path: "/settings/repository", label: "Deploy on push", keywords: "git repository webhook" },
   { path: "/settings/access", label: "Access", keywords: "roles protect" },
