@@ -66,7 +66,7 @@ async fn a_dump_that_cannot_be_loaded_changes_nothing() {
     ] {
         let message =
             cluster.tenants("PUT", "default/0/dump", &format!("--data-binary @<({input})")).await.unwrap_err();
-        assert!(message.contains(reason), "{input}: {message}");
+        assert!(message.contains(reason) && !message.contains("AUTH"), "{input}: {message}");
         assert_eq!(app.call("GET a").await.unwrap(), "changed");
     }
     cluster.tenants("PUT", "default/0/dump", "-T dump").await.unwrap();
@@ -110,6 +110,55 @@ async fn a_full_server_refuses_writes_and_keeps_its_keys() {
 
     assert_eq!(cluster.usage(TENANT).await.reached_limits, [ReachedLimit::Size]);
     assert_eq!(app.call("DEL 0").await.unwrap(), "1");
+}
+
+#[tokio::test]
+async fn a_full_server_restores_its_own_dump_and_can_be_cloned() {
+    let cluster = Cluster::of_one(&[("SERVER_MEMORY", "32MB")]).await;
+    let fill = include_str!("../../../../../test/cases/redis-full/fill.sh");
+    let refusals = tool(&cluster, "redis-cli", &format!("--pipe < <({fill}) 2>&1 | uniq")).await.unwrap_err();
+    assert!(refusals.contains("OOM"), "{refusals}");
+    let mut app = App::of(&cluster, 1).await;
+    let length = app.call("LLEN jobs").await.unwrap();
+    tool(&cluster, "dump-flynn-redis", ">dump").await.unwrap();
+
+    assert_eq!(tool(&cluster, "restore-flynn-redis", "<dump").await.unwrap(), "");
+    assert_eq!(app.call("LLEN jobs").await.unwrap(), length);
+
+    app.call("FLUSHALL SYNC").await.unwrap();
+    cluster.tenants("PUT", "default/0/dump", "-T dump").await.unwrap();
+    assert_eq!(app.call("LLEN jobs").await.unwrap(), length);
+}
+
+#[tokio::test]
+async fn values_that_are_larger_than_a_request_may_be_are_restored() {
+    let cluster = Cluster::of_one(&[("SERVER_MEMORY", "64MB")]).await;
+    let mut app = App::of(&cluster, 1).await;
+    let element = "e".repeat(600_000);
+    for commands in [vec!["SETRANGE k 20000000 end".to_owned()], vec![format!("RPUSH k {element}"); 30]] {
+        app.call("FLUSHALL SYNC").await.unwrap();
+        for command in &commands {
+            app.call(command).await.unwrap();
+        }
+        tool(&cluster, "dump-flynn-redis", ">dump").await.unwrap();
+        let before = tool(&cluster, "redis-cli", "DUMP k | md5sum").await.unwrap();
+
+        tool(&cluster, "restore-flynn-redis", "<dump").await.unwrap();
+
+        assert_eq!(tool(&cluster, "redis-cli", "DUMP k | md5sum").await.unwrap(), before);
+    }
+}
+
+#[tokio::test]
+async fn the_empty_dump_that_a_backup_stores_for_a_cache_loads() {
+    let cluster = Cluster::of_one(&[("CACHE", "true")]).await;
+    let mut app = App::of(&cluster, 1).await;
+    app.call("SET a 1").await.unwrap();
+    cluster.shell(r"printf 'REDIS0009\xff\0\0\0\0\0\0\0\0' >dump").await.unwrap();
+
+    cluster.tenants("PUT", "default/0/dump", "-T dump").await.unwrap();
+
+    assert_eq!(app.call("DBSIZE").await.unwrap(), "0");
 }
 
 #[tokio::test]
