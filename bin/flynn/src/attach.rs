@@ -58,12 +58,22 @@ pub(crate) async fn pipe(
     input: Source,
     output: Sink,
 ) -> Result<(), Failure> {
+    pipe_with_grace_period(controller, app, job, (input, output), HELPER_STOP_GRACE_PERIOD).await
+}
+
+/// Like [`pipe`], for a job that needs up to `kill_after` to undo its work after a signal.
+pub(crate) async fn pipe_with_grace_period(
+    controller: &Client,
+    app: &str,
+    job: NewJob,
+    (input, output): (Source, Sink),
+    kill_after: Duration,
+) -> Result<(), Failure> {
     if let Some(status) = interrupt::status() {
         return Err(Failure::Exit(status));
     }
     let (job, events) =
         flynn_attach::wait_until_started(controller.run_attached(app, &job)).await.inspect_err(interrupt::record)?;
-    let kill_after = HELPER_STOP_GRACE_PERIOD;
     join(job?, LocalIo { input, output, interactive: false, events, kill_after, message: output::message }).await
 }
 

@@ -5,6 +5,7 @@ mod files;
 mod postgres;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{NewJob, Release};
@@ -18,15 +19,16 @@ pub(super) use archived::ARCHIVED_DATABASES;
 
 pub(super) const POSTGRES: &str = "usage: flynn pg psql [--resource <name>] [--] [<argument>...]
        flynn pg dump [--resource <name>] [-q] [-f <file>] [--format <format>]
-       flynn pg restore [--resource <name>] [-q] [-j <jobs>] [-f <file>]
+       flynn pg restore [--resource <name>] [-q] [-j <jobs>] [--replace] [-f <file>]
        flynn pg info [--resource <name>] [--json]
        flynn pg limit [--resource <name>] <name>=<val>...
 
 Use the PostgreSQL database of an app
 
 `psql` takes its own options after `--`. `dump` writes the database to standard output or a
-file: SQL if the file's name ends in .sql, else PostgreSQL's custom format. `restore` reads both,
-also gzipped, and replaces the tables of the dump; when something fails, nothing is changed.
+file: SQL if the file's name ends in .sql, else PostgreSQL's custom format. `restore` reads every
+format of pg_dump, also packed with gzip, bzip2, zip or tar. It replaces the tables of the dump,
+and other tables stay. When something fails, nothing is changed.
 
 `info` shows the database's size, connections and limits. `limit` changes the limits `connections`,
 `size` and `temp_files`, each to a value such as 200 or 20GB, to `none`, or to `default`.
@@ -35,6 +37,7 @@ Options:
   -f, --file=<file>      instead of standard output or input
   -q, --quiet            without progress
   -j, --jobs=<jobs>      restore with this many parallel connections; what fails is left out
+  --replace              replace the whole database, and so delete all that the dump lacks
   --resource=<name>      this database instead of the main one; see `flynn resource`
   --format=<format>      `custom`, which pg_restore reads, or `plain`, which is SQL
   --json                 as JSON
@@ -42,13 +45,17 @@ Options:
 
 pub(super) const MYSQL: &str = "usage: flynn mysql console [--] [<argument>...]
        flynn mysql dump [-q] [-f <file>]
-       flynn mysql restore [-q] [-f <file>]
+       flynn mysql restore [-q] [--replace] [-f <file>]
 
 Use the MySQL database of an app
+
+`restore` reads SQL, also gzipped, and replaces the tables of the dump. It refuses a damaged file,
+and brings the previous data back when a statement fails.
 
 Options:
   -f, --file=<file>  instead of standard output or input
   -q, --quiet        without progress
+  --replace          also drop the tables, views and routines that the dump lacks
 ";
 
 pub(super) const MONGODB: &str = "usage: flynn mongodb mongo [--] [<argument>...]
@@ -82,6 +89,14 @@ const PAGER: [(&str, &str); 2] = [
 /// Environment variables that MySQL's tools need.
 const MYSQL_ENV_NAMES: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
 const MONGO_ENV_NAMES: [&str; 4] = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
+
+/// How long an interrupted restore may take to leave its database complete.
+const RESTORE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
+
+/// What an instance of an earlier release does instead of a checked restore.
+const PLAIN_MYSQL_LOAD: &str = r#"exec mysql "$@""#;
+const REFUSE_REPLACE: &str =
+    "echo 'nothing was restored: this MySQL server is too old for --replace, so update the cluster first' >&2; exit 1";
 
 /// The database of an app, and how its tools are run.
 struct Database<'a> {
@@ -155,6 +170,22 @@ impl<'a> Database<'a> {
         self.job([program, "--host", host, "-u", user, "-p", password, "--db", name])
     }
 
+    /// A job that runs a script of the MySQL image. An instance of an earlier release lacks it, and runs `fallback`.
+    fn mysql_tool(&self, script: &str, fallback: &str) -> NewJob {
+        let connection = r#"-h "$MYSQL_HOST" -u "$MYSQL_USER" "$MYSQL_DATABASE""#;
+        let program = script.split(' ').next().unwrap_or(script);
+        let command = format!(r#"set -- {connection}; hash {program} 2>/dev/null && exec {script} "$@"; {fallback}"#);
+        self.job(["bash", "-c", &command])
+    }
+
+    fn mysql_dump(&self) -> NewJob {
+        self.mysql_tool("dump-flynn-mysql", r#"exec mysqldump "$@""#)
+    }
+
+    fn redis_restore(&self) -> Result<NewJob, Failure> {
+        Ok(with_scratch_volume(self.job(self.redis_command("/bin/restore-flynn-redis")?)))
+    }
+
     fn redis_command(&self, program: &str) -> Result<[String; 5], Failure> {
         Ok([program, "-h", &format!("{}.discoverd", self.name), "-a", self.value("REDIS_PASSWORD")?].map(str::to_owned))
     }
@@ -170,10 +201,24 @@ impl<'a> Database<'a> {
         files::dump(&self.controller, self.app, job, arguments.value("--file"), arguments.has("--quiet")).await
     }
 
+    /// Runs a restore that cannot be rolled back by the server, so killing its job would leave a part of the data.
+    async fn restore_gracefully(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
+        let input = files::source(arguments.value("--file"), arguments.has("--quiet"))?;
+        let output = Box::new(std::io::stdout());
+        attach::pipe_with_grace_period(&self.controller, self.app, job, (input, output), RESTORE_GRACE_PERIOD).await
+    }
+
     async fn restore(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
         let input = files::source(arguments.value("--file"), arguments.has("--quiet"))?;
         files::restore(&self.controller, self.app, job, input).await
     }
+}
+
+/// Gives a job a volume for its temporary files, which are as large as a dump.
+fn with_scratch_volume(mut job: NewJob) -> NewJob {
+    job.data = true;
+    job.env.insert("TMPDIR".to_owned(), "/data".to_owned());
+    job
 }
 
 fn required<'a>(env: &'a BTreeMap<String, String>, name: &str) -> Result<&'a str, Failure> {
@@ -194,11 +239,15 @@ pub(super) async fn mysql(context: &Context, arguments: &Arguments) -> Result<()
     let user = database.value("MYSQL_USER")?;
     let name = database.value("MYSQL_DATABASE")?;
     match arguments.command()[..] {
-        ["dump"] => {
-            let job = database.job(["mysqldump", "-h", database.value("MYSQL_HOST")?, "-u", user, name]);
-            database.dump(job, arguments).await
+        ["dump"] => database.dump(database.mysql_dump(), arguments).await,
+        ["restore"] => {
+            let job = if arguments.has("--replace") {
+                database.mysql_tool("restore-flynn-mysql --replace", REFUSE_REPLACE)
+            } else {
+                database.mysql_tool("restore-flynn-mysql", PLAIN_MYSQL_LOAD)
+            };
+            database.restore_gracefully(with_scratch_volume(job), arguments).await
         }
-        ["restore"] => database.restore(database.job(["mysql", "-u", user, "-D", name]), arguments).await,
         _ => database.console(with_arguments(&["mysql", "-u", user, "-D", name], arguments)).await,
     }
 }
@@ -225,9 +274,7 @@ pub(super) async fn redis(context: &Context, arguments: &Arguments) -> Result<()
     let database = Database::find(context, "FLYNN_REDIS", "redis", &[]).await?;
     match arguments.command()[..] {
         ["dump"] => database.dump(database.job(database.redis_command("/bin/dump-flynn-redis")?), arguments).await,
-        ["restore"] => {
-            database.restore(database.job(database.redis_command("/bin/restore-flynn-redis")?), arguments).await
-        }
+        ["restore"] => database.restore_gracefully(database.redis_restore()?, arguments).await,
         _ => {
             let command = database.redis_command("redis-cli")?;
             database.console(with_arguments(&command.each_ref().map(String::as_str), arguments)).await

@@ -80,14 +80,7 @@ impl ArchivedDatabase {
             "postgres" => database.job(["bash", "-c", DUMP_CUSTOM]),
             "redis" => database.job(database.redis_command("/bin/dump-flynn-redis")?),
             "mongodb" => database.mongo_tool("/bin/dump-flynn-mongodb"),
-            _ => database.job([
-                "mysqldump",
-                "-h",
-                database.value("MYSQL_HOST")?,
-                "-u",
-                database.value("MYSQL_USER")?,
-                database.value("MYSQL_DATABASE")?,
-            ]),
+            _ => database.mysql_dump(),
         };
         let dumped = attach::pipe(controller, app, job, Box::new(io::empty()), to).await;
         dumped.map_err(|failure| self.failed("creating", "dump", failure))
@@ -104,10 +97,10 @@ impl ArchivedDatabase {
     ) -> Result<(), Failure> {
         let database = self.of(controller, app, env).await?;
         let job = match self.provider {
-            "postgres" => NewJob { data: true, ..database.job(["bash", "-c", &postgres::restore_command(jobs)]) },
-            "redis" => database.job(database.redis_command("/bin/restore-flynn-redis")?),
+            "postgres" => postgres::restore_job(&database, jobs),
+            "redis" => database.redis_restore()?,
             "mongodb" => NewJob { data: true, ..database.mongo_tool("/bin/restore-flynn-mongodb") },
-            _ => database.job(["mysql", "-u", database.value("MYSQL_USER")?, "-D", database.value("MYSQL_DATABASE")?]),
+            _ => database.mysql_tool("load-flynn-mysql", super::PLAIN_MYSQL_LOAD),
         };
         let restored = attach::pipe(controller, app, job, dump, Box::new(io::sink())).await;
         restored.map_err(|failure| self.failed("restoring", "database", failure))
