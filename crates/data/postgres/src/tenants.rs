@@ -19,12 +19,7 @@ use crate::error::PostgresError;
 use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
 use crate::sql::{Sql, SqlError};
 
-/// Leaves out what belongs to the server. The list of contents needs a file, which is unlinked at once so that it goes with the
-/// process. No `psql` is involved, whose commands a dump could abuse.
-const LOAD: &str = r#"set -eo pipefail
-file=$(mktemp); exec 3<>"$file"; rm "$file"; cat >&3
-pg_restore --list /dev/fd/3 | grep -vE '^[0-9]+; [0-9]+ [0-9]+ (COMMENT - EXTENSION|(COMMENT - SCHEMA|SCHEMA -) public) ' |
-  pg_restore --use-list=/dev/stdin --jobs=2 --exit-on-error --no-owner --no-acl --dbname="$PGDATABASE" /dev/fd/3"#;
+const LOAD: &str = include_str!("load.sh");
 
 /// An app may have set these for its database. The last one is new in version 17.
 const WITHOUT_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings
