@@ -7,8 +7,10 @@
 pub const DUMP_SQL: &str = concat!(include_str!("postgres/dump_custom.sh"), include_str!("postgres/dump.sh"));
 /// Writes the database in PostgreSQL's custom format to standard output.
 pub const DUMP_CUSTOM: &str = concat!(include_str!("postgres/dump_custom.sh"), "dump_custom");
-/// Restores what [`DUMP_SQL`] or `pg_dump` wrote, from standard input.
-pub const RESTORE: &str = include_str!("postgres/restore.sh");
+/// Restores what [`DUMP_SQL`] or `pg_dump` wrote, from standard input. Objects that the dump lacks stay.
+pub const RESTORE: &str = concat!(include_str!("postgres/unpack.sh"), include_str!("postgres/restore.sh"));
+/// The environment variable that makes [`RESTORE`] delete all that the app owns, in one transaction with the load.
+pub const REPLACE_ALL: (&str, &str) = ("REPLACE", "true");
 
 /// Regular expressions for `pg_restore --list`: entries that others may depend on, and entries that the server owns.
 const PREREQUISITES: &str = "(EXTENSION|SCHEMA) -";
@@ -24,6 +26,8 @@ pub fn environment(directory: &str, jobs: u16) -> impl Iterator<Item = (String, 
     let values = [
         ("FOLDER", directory.to_owned()),
         ("ADAPT", include_str!("postgres/adapt.awk").to_owned()),
+        ("REPLACE_SQL", include_str!("postgres/replace.sql").to_owned()),
+        (REPLACE_ALL.0, String::new()),
         ("JOBS", jobs.to_string()),
         ("FOUNDATION", PREREQUISITES.to_owned()),
         ("SERVERS", SERVER_OWNED.to_owned()),

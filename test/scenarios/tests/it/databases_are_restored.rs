@@ -92,11 +92,11 @@ fn dumps_are_restored_over_what_is_there(user: &User<'_>, app: &str) {
     // A restore is atomic, even with a conflicting object or a truncated dump.
     sql(CHANGES);
     let changed = sql(ALL);
-    sql(r#"CREATE VIEW "in the way" AS SELECT * FROM "Fish; DROP""#);
+    sql(r#"CREATE TABLE "in the way" (mood mood)"#);
     let half = as_sql[..as_sql.len() * 3 / 4].to_vec();
     for (input, reason) in [
-        (&as_sql, r#"DROP TABLE IF EXISTS public."Fish; DROP""#),
-        (&dump, r#"DROP TABLE IF EXISTS public."Fish; DROP""#),
+        (&as_sql, r#"column mood of table public."in the way""#),
+        (&dump, "add --replace"),
         (&half, "the dump is not complete"),
         (&gzip(&as_sql)[..1000].to_vec(), "unexpected end of file"),
         (&b"CREATE TABLE new (n int); INSERT INTO old VALUES (1);".to_vec(), "INSERT INTO old VALUES (1);"),
@@ -109,4 +109,8 @@ fn dumps_are_restored_over_what_is_there(user: &User<'_>, app: &str) {
     assert_eq!(sql("SELECT to_regclass('new') IS NULL"), "t\n");
     let nothing = flynn(&["restore", "-q"], b"");
     assert!(nothing.status == 1 && nothing.stderr.contains("the dump is empty"), "{nothing:?}");
+
+    succeeds(flynn(&["restore", "-q", "--replace"], &dump));
+    assert_eq!(sql(ALL), all);
+    assert_eq!(sql("SELECT to_regclass('stays') IS NULL"), "t\n");
 }

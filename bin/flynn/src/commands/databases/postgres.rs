@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use flynn_backup::postgres::{DUMP_CUSTOM, DUMP_SQL, RESTORE, environment};
+use flynn_backup::postgres::{DUMP_CUSTOM, DUMP_SQL, REPLACE_ALL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
 use super::{Database, files, with_arguments};
@@ -62,9 +62,22 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let jobs = arguments.value("--jobs").unwrap_or("1");
             let jobs = jobs.parse::<u16>().ok().filter(|jobs| *jobs > 0);
             let jobs = jobs.ok_or_else(|| Failure::new("--jobs must be a number from 1"))?;
+            let replaces_all = arguments.has("--replace");
+            if replaces_all && jobs > 1 {
+                return Err(Failure::new("--replace uses one transaction, so it cannot be combined with --jobs"));
+            }
+            if let Some(folder) = arguments.value("--file").filter(|file| Path::new(file).is_dir()) {
+                return Err(Failure::new(format!(
+                    "{folder} is a folder: pack it with tar or zip, and restore that file"
+                )));
+            }
+
             let database = find(context, arguments).await?;
             let input = not_empty(files::source(arguments.value("--file"), arguments.has("--quiet"))?)?;
-            let job = script(&database, RESTORE, jobs);
+            let mut job = restore_job(&database, jobs);
+            if replaces_all {
+                job.env.insert(REPLACE_ALL.0.to_owned(), REPLACE_ALL.1.to_owned());
+            }
             files::restore(&database.controller, database.app, job, input).await
         }
         _ => {
@@ -100,15 +113,9 @@ fn not_empty(mut input: Source) -> Result<Source, Failure> {
     Ok(Box::new(io::Cursor::new(first).chain(input)))
 }
 
-/// Returns a shell command that restores a dump from stdin into a new database. It skips existing objects that only the
-/// server's owner may create or comment on; all other errors are fatal.
-pub(super) fn restore_command(jobs: u16) -> String {
-    let server_owned = "(COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
-    format!(
-        "set -eo pipefail; cat > /data/dump; \
-         pg_restore --list /data/dump | grep -vE '^[0-9]+; [0-9]+ [0-9]+ {server_owned}' > /data/list; \
-         pg_restore -d \"$PGDATABASE\" --no-owner --no-acl --use-list /data/list --jobs {jobs} /data/dump"
-    )
+/// Returns a job that restores a dump from standard input.
+pub(super) fn restore_job(database: &Database<'_>, jobs: u16) -> NewJob {
+    script(database, RESTORE, jobs)
 }
 
 #[cfg(test)]

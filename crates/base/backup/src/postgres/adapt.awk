@@ -1,6 +1,29 @@
 # Adapts the SQL of a dump from another server to an app's database, whose role owns everything but is no superuser.
 # Only the beginnings of statements are looked at: rows, strings and the bodies of functions pass unchanged. Lines keep their
 # numbers.
+#
+# Appends the names of the objects that the dump creates to the file `objects`, as statements for replace.sql. Fails if the
+# SQL is not complete.
+
+BEGIN {
+  IDENTIFIER = "((\"[^\"]*\")+|[A-Za-z_\200-\377][A-Za-z0-9_$\200-\377]*)"
+  NAME = "^" IDENTIFIER "(\\." IDENTIFIER ")?"
+  POLICY = "^CREATE POLICY " IDENTIFIER " ON " IDENTIFIER "(\\." IDENTIFIER ")?( AS RESTRICTIVE)?( FOR [A-Z]+)? TO "
+  schema = "public"
+  owner = dumping_role = ENVIRON["DUMPING_ROLE"]
+}
+
+function refuse(reason) {
+  print reason > "/dev/stderr"
+  is_refused = 1
+  exit 1
+}
+
+# Notes the statements that end or begin in text without quotes and comments.
+function scan_code(code) {
+  if (code ~ /[^ \t\r]/) in_statement = code !~ /;[ \t\r]*$/
+  semicolons += gsub(/;/, "", code)
+}
 
 # Follows quotes and comments through a line. Afterwards, `closer` is the text that ends the open one.
 function scan(text,    token) {
@@ -14,12 +37,14 @@ function scan(text,    token) {
       text = substr(text, index(text, closer) + length(closer))
       closer = ""
     } else {
-      if (!match(text, /(^|[^A-Za-z0-9_])[Ee]'|['"]|--|\/\*|\$([A-Za-z_][A-Za-z0-9_]*)?\$/)) return
+      if (!match(text, /(^|[^A-Za-z0-9_])[Ee]'|['"]|--|\/\*|\$([A-Za-z_][A-Za-z0-9_]*)?\$/)) return scan_code(text)
       token = substr(text, RSTART, RLENGTH)
+      scan_code(substr(text, 1, RSTART - 1))
       if (token == "--") return
       # In 'E' and "E'", the first character opens the quote.
       if (token ~ /^['"]./) { token = substr(token, 1, 1); RLENGTH = 1 }
       closer = token == "/*" ? "*/" : token ~ /[Ee]'$/ ? "\\'" : token
+      if (token != "/*") in_statement = 1
       text = substr(text, RSTART + RLENGTH)
     }
   }
@@ -46,22 +71,136 @@ function create_extension(name, schema) {
     "(SELECT string_agg('$' || n, ', ') FROM generate_series(1, f.pronargs) n)); END LOOP; END $flynn$;"
 }
 
-in_rows { print; if ($0 ~ /^\\\.\r?$/) in_rows = 0; next }
+function literal(text) {
+  gsub(/'/, "''", text)
+  return "'" text "'"
+}
 
-{ line = $0 }
+function note(kind, name) {
+  print "INSERT INTO flynn_dumped VALUES (" literal(kind) ", " literal(schema) ", " literal(name) ");" >> "objects"
+}
 
-closer == "" && !is_left_out && $0 !~ /;.*;/ {
-  if (/^ALTER .* OWNER TO [^;]*;\r?$/ || /^SET SESSION AUTHORIZATION /) leave_out("the owners of objects, which now belong to the app")
-  else if (/^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .*;\r?$/ && !/ PUBLIC;/) leave_out("the privileges of other roles")
+# Notes the name that follows the keywords which have just matched.
+function note_name(kind,    rest) {
+  rest = substr($0, RLENGTH + 1)
+  if (toupper(rest) !~ /^IF NOT EXISTS/ && match(rest, NAME)) note(kind, substr(rest, 1, RLENGTH))
+}
+
+# Indexes, triggers and the like need no note, because they go with their tables.
+function note_object() {
+  if (match(upper, /^[ \t]*CREATE +((UNLOGGED +|FOREIGN +)?TABLE|(MATERIALIZED +)?VIEW|(UNLOGGED +)?SEQUENCE|TYPE|DOMAIN) +/)) note_name("relation")
+  else if (match(upper, /^[ \t]*CREATE +(FUNCTION|PROCEDURE|AGGREGATE) +/)) note_name("routine")
+  else if (match(upper, /^CREATE (COLLATION|CONVERSION|PUBLICATION|SERVER|OPERATOR (CLASS|FAMILY)|TEXT SEARCH [A-Z]+) /)) note_name(tolower(substr(upper, 8, RLENGTH - 8)))
+  else if (match(upper, /^CREATE OPERATOR .* \(/)) note("operator", substr($0, 17, RLENGTH - 18))
+  else if (/^SELECT pg_catalog\.lo_create\('[0-9]+'\);/) note("large object", substr($0, 30, index($0, ")") - 31))
+  else if (/^SET client_encoding = '[A-Za-z0-9_]*';\r?$/) print >> "objects"
+  # Dumps from before 2018 do not qualify names.
+  else if (match(upper, /^SET SEARCH_PATH (=|TO) /)) {
+    schema = substr($0, RLENGTH + 1)
+    sub(/^"\$user", */, "", schema)
+    gsub(/'/, "", schema)
+    schema = match(schema, NAME) ? substr(schema, 1, RLENGTH) : "public"
+  }
+}
+
+# The app takes the place of the table's owner, so it also does in the table's policies.
+function adapt_policy(    adapted, rest, role, name) {
+  if (!match($0, POLICY)) return $0
+  adapted = substr($0, 1, RLENGTH)
+  rest = substr($0, RLENGTH + 1)
+  while (match(rest, "^" IDENTIFIER)) {
+    name = role = substr(rest, 1, RLENGTH)
+    rest = substr(rest, RLENGTH + 1)
+    gsub(/^"|"$/, "", name)
+    adapted = adapted (name == owner ? "CURRENT_USER" : role)
+    if (sub(/^, /, "", rest)) adapted = adapted ", "
+  }
+  return adapted rest
+}
+
+# Returns whether this is a statement of pg_dump --clean. Those fail on partitions, and on whatever is newer than the dump.
+function is_cleaning() {
+  return in_preamble && !/ CASCADE;$/ && /^(DROP |ALTER .* DROP |CREATE OR REPLACE VIEW |SELECT pg_catalog\.lo_unlink)/
+}
+
+function adapt_statement() {
+  if (is_cleaning()) leave_out("")
+  # The whole restore is one transaction.
+  else if (upper ~ /^(BEGIN|START|COMMIT)( TRANSACTION| WORK)?;/) leave_out("")
+  else if (upper ~ /^ROLLBACK( TRANSACTION| WORK)?;/) refuse("the dump undoes itself with ROLLBACK in line " NR)
+  else if (/^(CREATE|DROP) DATABASE / || (is_pg_dump && /^(ALTER|COMMENT ON) DATABASE /)) leave_out("the name and the settings of the database")
+  else if (/^ALTER .* OWNER TO [^;]*;\r?$/ || /^SET SESSION AUTHORIZATION /) leave_out("the owners of objects, which now belong to the app")
+  else if (/^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES) .*;\r?$/ && (!/ PUBLIC;/ || / ON DATABASE | FOR ROLE /)) leave_out("the privileges of other roles")
   else if (/^(CREATE|ALTER|DROP|COMMENT ON) EVENT TRIGGER /) leave_out("event triggers, which need a superuser")
-  else if (/^(COMMENT ON (EXTENSION|SCHEMA public IS)|DROP EXTENSION|SET transaction_timeout) /) leave_out("")
+  else if (/^(COMMENT ON (EXTENSION|SCHEMA public IS)|DROP EXTENSION|SET (transaction_timeout|default_tablespace)) /) leave_out("")
+  else if (/^SELECT \* FROM pg_catalog\.pg_restore_(relation|attribute)_stats\(/) leave_out("")
   else if (/^CREATE SCHEMA ("|[^ ]*;\r?$)/) sub(/^CREATE SCHEMA /, "&IF NOT EXISTS ", line)
   else if (/^CREATE EXTENSION IF NOT EXISTS [^ ]* WITH SCHEMA [^ ]*;\r?$/) { sub(/\r$/, ""); line = create_extension($6, $9) }
+  else if (/^CREATE POLICY /) line = adapt_policy()
+}
+
+function read_comment() {
+  if ($0 == "-- PostgreSQL database dump") is_pg_dump = in_preamble = lacks_end = 1
+  else if ($0 == "-- PostgreSQL database dump complete") in_preamble = lacks_end = 0
+  else if (sub(/^-- Dumped by the role /, "")) owner = dumping_role = $0
+  else if (/^-- (Data for )?Name: /) {
+    in_preamble = 0
+    sub(/; Tablespace: .*/, "")
+    owner = sub(/.*; Owner: /, "") && $0 != "-" ? $0 : dumping_role
+  }
+}
+
+in_rows { print; if ($0 ~ /^\\\.\r?$/) in_rows = 0; next }
+
+{ is_start = closer == "" && !in_statement }
+
+is_start && /^--/ { print; read_comment(); next }
+
+# Another connection would be outside of the transaction.
+is_start && /^\\(c|connect) / {
+  if (database != "" && database != $0) refuse("the dump has several databases, but an app's dump must have one")
+  database = $0
+  print ""
+  next
+}
+
+is_start && /^\\/ {
+  print (/^\\(un)?restrict / && !ENVIRON["HAS_RESTRICT"]) ? "" : $0
+  in_rows = tolower($0) ~ /^\\copy .*from stdin/
+  next
 }
 
 {
-  print is_left_out ? "" : line
+  semicolons = 0
   scan($0)
-  if (closer == "" && /;/) is_left_out = 0
-  if (closer == "" && tolower($0) ~ /^(\\?copy .*|[ \t)]*)from stdin/) in_rows = 1
+  # A name may contain line breaks.
+  for (breaks = ""; closer == "\"" && length(breaks) < 100 && (getline more) > 0; breaks = breaks "\n") {
+    scan(more)
+    $0 = $0 "\n" more
+  }
+  line = $0
+
+  if (is_start && (in_statement || semicolons)) {
+    has_statements = 1
+    upper = toupper(substr($0, 1, 300))
+    if (upper !~ /^INSERT / && semicolons == (in_statement ? 0 : 1)) adapt_statement()
+    if (upper ~ /^[ \t]*CREATE /) has_definitions = 1
+
+    # A script that drops or renames tables expects to find them.
+    if (!is_left_out && upper ~ /^[ \t]*(DROP |ALTER .* RENAME TO )/ && upper !~ /DROP .*IF EXISTS/ && !is_pg_dump) printf "" > "is-script"
+    if (!is_left_out) note_object()
+  }
+
+  print is_left_out ? breaks : line
+  if (closer == "" && !in_statement) is_left_out = 0
+  if (closer == "" && tolower($0) ~ /^(copy .*|[ \t)]*)from stdin/) in_rows = 1
+}
+
+END {
+  if (is_refused) exit 1
+  if (lacks_end) refuse("the dump is not complete: its last line is missing")
+  if (in_rows) refuse("the dump is not complete: it ends in the rows of a table")
+  if (closer != "") refuse("the dump is not complete, or not SQL: it ends in a string or a comment")
+  if (!has_statements) refuse("the dump is empty: it has no statements")
+  if (ENVIRON["REPLACE"] && !has_definitions && !is_pg_dump) refuse("the file creates nothing, so it cannot replace the database")
 }

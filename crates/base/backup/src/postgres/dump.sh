@@ -10,6 +10,13 @@ to_sql() {
   pg_restore --file=- --no-owner --no-acl "$@" $dump
 }
 
+# Names the role below the three lines of the title, so that a restore recognizes the role in policies.
+name_role() {
+  for _ in 1 2 3; do IFS= read -r line && echo "$line"; done
+  echo "-- Dumped by the role $PGUSER"
+  cat
+}
+
 # Extensions and schemas stay if they are there.
 grep -E "^[0-9]+; [0-9]+ [0-9]+ $FOUNDATION( |$)" $FOLDER/list | grep -vE "$SERVERS" >$FOLDER/foundation || true
 if [ -s $FOLDER/foundation ]; then
@@ -22,4 +29,4 @@ grep -vE "^[0-9]+; [0-9]+ [0-9]+ $FOUNDATION( |$)" $FOLDER/list | grep -vE "$SER
 if [ "$(grep -c '^[0-9]' $FOLDER/rest)" -le "$MOST_IN_TRANSACTION" ]; then
   together=--single-transaction
 fi
-to_sql --clean --if-exists $together --use-list=$FOLDER/rest
+to_sql --clean --if-exists $together --use-list=$FOLDER/rest | name_role

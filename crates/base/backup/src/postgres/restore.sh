@@ -1,71 +1,195 @@
-# Restores a dump that comes on standard input into the database of an app: PostgreSQL's custom format or SQL, also
-# gzipped. The dump is kept in a file first, as it has to be looked at before anything is changed.
+# Restores a dump that comes on standard input into the database of an app. The dump is kept in a file first, as it has to
+# be looked at before anything is changed.
 set -eo pipefail
-dump=$FOLDER/dump
+cd "$FOLDER"
 outcome="Nothing was restored: the database is as it was."
-trap 'status=$?; [ $status = 0 ] || echo "$outcome" >&2; exit $status' EXIT
+watcher=
+
+finish() {
+  local status=$?
+  if [ -n "$watcher" ]; then kill "$watcher" 2>/dev/null || true; fi
+  if [ $status != 0 ]; then echo "$outcome" >&2; fi
+  exit $status
+}
+trap finish EXIT
+
+export PGAPPNAME="flynn pg restore $RANDOM$RANDOM"
+# The app may have set timeouts. A restore that was interrupted must not stay in the queue for a lock, ahead of the app.
+export PGOPTIONS="-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
+  -c client_min_messages=warning -c client_connection_check_interval=2s"
+HAS_RESTRICT=$(psql --help=commands | grep -F '\restrict' || true)
+export HAS_RESTRICT DUMPING_ROLE=
 
 adapt() { LC_ALL=C awk "$ADAPT"; }
-without_noise() { grep -avE 'WARNING:  there is (already a|no) transaction in progress' >&2 || true; }
+query() { psql -XAtc "$1"; }
 
-cat >$dump
-if [ "$(head -c 2 $dump | od -An -tx1)" = " 1f 8b" ]; then
-  mv $dump $dump.gz
-  gzip --decompress $dump.gz
-fi
+# Names each connection that keeps the restore waiting, once.
+watch_locks() {
+  local reported=' ' pid text
+  while sleep 2 >/dev/null 2>&1; do
+    while IFS='|' read -r pid text; do
+      if [[ $reported != *" $pid "* ]]; then echo "$text" >&2; fi
+      reported+="$pid "
+    done < <(query "SELECT other.pid, format('Waiting for the transaction of another connection (process %s: %s). ' ||
+          'Stop the app, or end that connection with SELECT pg_terminate_backend(%1\$s).',
+          other.pid, left(regexp_replace(other.query, '\s+', ' ', 'g'), 60))
+        FROM pg_stat_activity own JOIN pg_stat_activity other ON other.pid = ANY (pg_blocking_pids(own.pid))
+        WHERE own.application_name = '$PGAPPNAME' AND other.application_name <> '$PGAPPNAME'
+          AND own.wait_event_type = 'Lock' AND own.query_start < now() - interval '1 second'" 2>/dev/null)
+  done
+}
 
-if [ "$(head -c 5 $dump | tr -d '\0')" != PGDMP ]; then
-  # A dump that was cut short may end between two statements, and in the middle of a table.
-  if head -n 3 $dump | grep -qax -e '-- PostgreSQL database dump' &&
-    ! tail -n 8 $dump | grep -qax -e '-- PostgreSQL database dump complete'; then
-    echo "the dump is not complete: its last line is missing" >&2
-    exit 1
-  fi
-  adapt <$dump >$dump.sql
-  mv $dump.sql $dump
-  # The output of `flynn pg dump` starts its own transaction, so that any client restores all of it or nothing.
-  set +e
-  psql --quiet --set=ON_ERROR_STOP=1 --echo-errors --single-transaction --no-align --tuples-only \
-    --command="\o $FOLDER/transaction" --command='SELECT txid_current()' --command='\o /dev/null' \
-    --file=$dump 2>&1 >/dev/null | without_noise
-  status=${PIPESTATUS[0]}
-  set -e
-  if [ $status != 0 ]; then
-    # SQL may have transactions of its own.
-    began=$(cat $FOLDER/transaction 2>/dev/null || true)
-    if [ -n "$began" ] && [ "$(psql -Atc "SELECT txid_status($began)")" != aborted ]; then
-      outcome="A part was restored: the dump has transactions of its own."
-    fi
-  fi
-  exit $status
-fi
+# Runs psql with further options, and keeps its messages for `explain`.
+session() {
+  psql -X --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 --set=SHOW_CONTEXT=never --file=replace.sql "$@" 2>&1 >/dev/null |
+    LC_ALL=C sed -uE '/WARNING:  there is (already a|no) transaction in progress/d; s/^psql:(<stdin>|[a-z]+\.psql):[0-9]+: //; s/^INFO:  //' |
+    tee -a errors >&2
+}
 
-if ! pg_restore --list $dump >$FOLDER/list 2>$FOLDER/errors; then
-  cat $FOLDER/errors >&2
-  if grep -q 'unsupported version' $FOLDER/errors; then
-    theirs=$(head -c 400 $dump | grep -aoE '[1-9][0-9]\.[0-9]+' | head -n 1) || true
-    echo "The dump is from PostgreSQL ${theirs%.*}, and this server is PostgreSQL $(psql -Atc 'SHOW server_version' | cut -d. -f1)." >&2
-    echo "Turn it into SQL with that version's tools, and restore the result: pg_restore --file=dump.sql DUMP" >&2
+explain() {
+  if grep -qaE 'ERROR: .*(already exists|because other objects depend on it|duplicate key value)' errors && [ -z "$REPLACE" ]; then
+    echo "If what the database holds by now is in the way, add --replace, which deletes all that the dump lacks." >&2
+  elif grep -qaE 'ERROR:  role .* does not exist' errors; then
+    echo "An app has only one role. In the dump's SQL, remove that role or write CURRENT_USER instead." >&2
+  elif grep -qa 'ERROR:  out of shared memory' errors; then
+    echo "There are too many objects for one transaction. Restore the custom format, without --replace." >&2
   fi
+}
+
+# Writes the steps before and after the dump's own statements. Takes whether all of it is one transaction.
+write_steps() {
+  printf '%s\n' "$REPLACE_SQL" >replace.sql
+  if [ -e is-script ]; then : >objects; fi
+  cat >before.psql <<END
+BEGIN;
+SELECT txid_current() \g transaction
+\i objects
+RESET client_encoding;
+CALL pg_temp.flynn_plan('${REPLACE:-false}');
+\if $1
+\else
+  \copy flynn_kept TO kept
+  COMMIT;
+\endif
+SELECT pg_temp.flynn_drops() \gexec
+\set SHOW_CONTEXT errors
+\set ECHO errors
+END
+  cat >after.psql <<END
+\set SHOW_CONTEXT never
+\set ECHO none
+RESET ALL;
+CALL pg_temp.flynn_put_back();
+CALL pg_temp.flynn_check($1);
+COMMIT;
+END
+}
+
+fail() {
+  local transaction
+  transaction=$(cat transaction 2>/dev/null || true)
+  if [ -n "$transaction" ]; then
+    # The server ends a transaction only a moment after its connection.
+    case $(query "SELECT txid_status($transaction)" || true) in
+      aborted | 'in progress') ;;
+      committed) outcome=$1 ;;
+      *) outcome="The server does not answer, so it is unknown whether the dump was restored." ;;
+    esac
+  fi
+  explain
   exit 1
-fi
+}
 
-# Extensions and schemas stay if they are there.
-event_triggers='^[0-9]+; [0-9]+ [0-9]+ (COMMENT - )?EVENT TRIGGER '
-if grep -qE "$event_triggers" $FOLDER/list; then echo "Left out: event triggers, which need a superuser." >&2; fi
-grep -E "^[0-9]+; [0-9]+ [0-9]+ $FOUNDATION( |$)" $FOLDER/list | grep -vE "$SERVERS" >$FOLDER/foundation || true
-grep -vE "^[0-9]+; [0-9]+ [0-9]+ $FOUNDATION( |$)" $FOLDER/list | grep -vE "$SERVERS|$event_triggers" >$FOLDER/rest
-options=(--no-owner --no-acl $dump)
-foundation() { pg_restore --file=- --use-list=$FOLDER/foundation "${options[@]}" | adapt; }
-rest() { pg_restore --clean --if-exists --use-list=$FOLDER/rest "$@" "${options[@]}"; }
+restore_sql() {
+  check_kind
+  adapt <dump >dump.sql
+  rm dump
+  write_steps true
+  session --file=before.psql --file=dump.sql --file=after.psql ||
+    fail "A part was restored: the dump has transactions of its own."
+}
 
-# All or nothing, as far as the server has room for the locks that this takes: one for each object and its parts.
-if [ "$JOBS" = 1 ] && [ "$(grep -c '^[0-9]' $FOLDER/rest)" -le "$MOST_IN_TRANSACTION" ]; then
-  # The only COMMIT is the one that pg_restore writes after it has read the whole dump.
-  { echo 'BEGIN;' && foundation && rest --file=- --single-transaction; } |
-    psql --quiet --set=ON_ERROR_STOP=1 --echo-errors 2>&1 >/dev/null | without_noise || exit 1
-else
-  outcome="The database has what could be restored."
-  foundation | psql --quiet --output=/dev/null
-  rest --dbname="$PGDATABASE" --jobs="$JOBS"
-fi
+list_archive() {
+  pg_restore --list dump >list 2>errors && return
+  cat errors >&2
+  grep -q 'unsupported version' errors || refuse "the dump is damaged or not complete"
+
+  local header=dump theirs
+  if [ -d dump ]; then header=dump/toc.dat; fi
+  theirs=$(head -c 1000 $header | grep -aoE '[1-9][0-9]\.[0-9]+' | head -n 1) || true
+  refuse "The dump is from PostgreSQL ${theirs%.*}, and this server is PostgreSQL $(query 'SHOW server_version' | cut -d. -f1)." \
+    "Turn it into SQL with that version's tools, and restore the result: pg_restore --file=dump.sql DUMP"
+}
+
+ENTRY='^[0-9]+; [0-9]+ [0-9]+'
+# Prints the entries of the archive that match. With -v, prints the others.
+entries() { grep -aE "${@:2}" "$ENTRY ($1)" wanted || true; }
+from_archive() { pg_restore --no-owner --no-acl --no-tablespaces "$@" dump; }
+# Prints the entries on standard input as SQL.
+to_sql() {
+  local status=0
+  from_archive --file=- --use-list=/dev/stdin "$@" || status=$?
+  # When psql has stopped at an error, pg_restore ends with SIGPIPE, which says nothing about the dump.
+  if [ $status = 1 ]; then echo "the dump is damaged or not complete" >&2; fi
+  return $status
+}
+
+restore_archive() {
+  list_archive
+  local event_triggers="$ENTRY (COMMENT - )?EVENT TRIGGER "
+  if grep -qaE "$event_triggers" list; then echo "Left out: event triggers, which need a superuser." >&2; fi
+  grep -aE "$ENTRY " list | grep -avE "$SERVERS|$event_triggers" >wanted || true
+
+  # A policy's entry ends with the owner of its table.
+  DUMPING_ROLE=$(entries 'POLICY ' | sed 's/.* //' | sort -u)
+  # PostgreSQL 17 creates large objects in the section of the data.
+  local data='TABLE DATA |BLOBS |BLOB METADATA '
+  { entries "$data" -v | to_sql --section=pre-data && entries 'BLOB METADATA ' | to_sql; } | adapt >first.sql
+  entries "$data" -v | to_sql --section=data --section=post-data | adapt >last.sql
+
+  # All or nothing, as far as the server has room for the locks that this takes: one for each object and its parts.
+  local count
+  count=$(wc -l wanted objects | awk '$2 != "total" && $1 > most { most = $1 } END { print most + 0 }')
+  if [ -n "$REPLACE" ] || { [ "$JOBS" = 1 ] && [ "$count" -le "$MOST_IN_TRANSACTION" ]; }; then
+    restore_archive_at_once
+  else
+    restore_archive_in_steps
+  fi
+}
+
+restore_archive_at_once() {
+  write_steps true
+  # The only COMMIT follows the last byte of the dump. Rows bypass awk, which would slow them down.
+  { cat first.sql && entries 'TABLE DATA ' | to_sql && entries 'BLOBS ' | to_sql | adapt && cat last.sql after.psql; } |
+    session --file=before.psql --file=- || fail "The dump was restored."
+}
+
+restore_archive_in_steps() {
+  local policies='POLICY |COMMENT .* POLICY .* ON ' partly="The database has what could be restored." status=0
+  # pg_restore cannot read the tar format in parallel.
+  if is_tar_format; then JOBS=1; fi
+
+  # Damage must show before the first change.
+  to_sql <wanted >/dev/null
+  write_steps false
+  session --file=before.psql || fail "$partly"
+  outcome=$partly
+
+  entries "$FOUNDATION( |\$)" | to_sql | adapt | psql -X --quiet --output=/dev/null || status=1
+  entries "$FOUNDATION( |\$)|$policies" -v | from_archive --use-list=/dev/stdin --dbname="$PGDATABASE" --jobs="$JOBS" || status=1
+  entries "$policies" | to_sql | adapt | psql -X --quiet --output=/dev/null 2>&1 | tee -a errors >&2 || status=1
+  if grep -qa 'ERROR: ' errors; then status=1; fi
+  session --command='\copy flynn_kept FROM kept' --file=after.psql || status=1
+  explain
+  return $status
+}
+
+cat >dump
+: >objects
+: >errors
+unpack
+if [ ! -d dump ]; then decode; fi
+
+(trap - EXIT && watch_locks) >/dev/null &
+watcher=$!
+if is_archive; then restore_archive; else restore_sql; fi

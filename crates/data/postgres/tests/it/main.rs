@@ -2,6 +2,8 @@
 
 mod catalog;
 mod cluster;
+mod copies;
+mod dumps;
 mod failover;
 mod fence;
 mod provider;

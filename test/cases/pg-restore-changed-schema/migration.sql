@@ -1,0 +1,12 @@
+ALTER TABLE shelves ADD n serial;
+CREATE TABLE books (id int, shelf int REFERENCES shelves, n int DEFAULT nextval('shelves_id_seq'));
+INSERT INTO books VALUES (1, 1, 1);
+COMMENT ON CONSTRAINT books_shelf_fkey ON books IS 'c';
+CREATE TRIGGER touch BEFORE UPDATE ON books FOR EACH ROW EXECUTE FUNCTION touch();
+CREATE POLICY p ON books USING (shelf IN (SELECT id FROM shelves));
+CREATE VIEW names WITH (security_barrier) AS SELECT name FROM shelves;
+COMMENT ON COLUMN names.name IS 'x';
+CREATE MATERIALIZED VIEW more AS TABLE names; CREATE INDEX ON more (name);
+CREATE FUNCTION touch(int) RETURNS SETOF shelves LANGUAGE sql AS 'TABLE shelves';
+CREATE TABLE readings_2031 PARTITION OF readings FOR VALUES IN (2031);
+INSERT INTO readings (year) VALUES (2031); INSERT INTO remarks VALUES (2, 2031);
