@@ -146,6 +146,16 @@ impl Client {
         self.http.get_json(&format!("/audit?{query}")).await
     }
 
+    /// Adds the rows of a table to another controller of the same version.
+    pub async fn copy_access_records(&self, table: &str, to: &Self) -> Result<(), ClientError> {
+        let mut rows = self.access_records(table, None).await?;
+        while let Some(last) = rows.last().and_then(|row| row["id"].as_str()) {
+            to.add_access_records(table, &rows).await?;
+            rows = self.access_records(table, Some(last)).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the page of a table's rows that follows the row with the id `after`. The page after the last one is empty.
     pub async fn access_records(&self, table: &str, after: Option<&str>) -> Result<Vec<Value>, ClientError> {
         let query = after.map(|id| format!("?after={}", path_segment(id))).unwrap_or_default();

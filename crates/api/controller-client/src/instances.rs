@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Replaces the data of a resource. `options` describe its instance, in case the cluster lacks that.
-    pub async fn load_dump(
+    pub async fn restore_resource(
         &self,
         id: &str,
         options: &ResourceOptions,

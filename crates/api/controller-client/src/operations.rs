@@ -44,7 +44,7 @@ impl Client {
     }
 
     /// Starts to switch the app to a copy of a resource's past. Returns `None` for an older controller.
-    pub async fn restore_resource(
+    pub async fn start_resource_restore(
         &self,
         app: &str,
         resource_id: &str,

@@ -84,10 +84,14 @@ where
         for ListedItem { id: item, description, .. } in items {
             let unreadable = |err| io::Error::other(format!("cannot read the copy of {description}: {err}"));
             let Some((chosen, copy)) = open(item).await.map_err(unreadable)? else {
-                contents.is_incomplete = true;
-                contents.left_out.push(format!("{description}, which has no copy"));
+                // The backup may have left the item out on purpose.
+                if !contents.left_out.iter().any(|text| text.starts_with(&description)) {
+                    contents.is_incomplete = true;
+                    contents.left_out.push(format!("{description}, which has no copy"));
+                }
                 continue;
             };
+            contents.left_out.retain(|text| !text.starts_with(&description));
 
             writer.add(&copy.member()?, copy.data).await.map_err(unreadable)?;
             contents.databases.extend(copy.contents.databases);

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! backups/ID.tar.age       the platform, and the list of the other items
-//! backups/ID.good          the backup has ended, and the platform has passed its proof
+//! backups/ID.good          all items were tried, and the platform has passed its proof
 //! items/ITEM/ID.tar.age    the copy of a database or a volume, by the id of its resource or volume
 //! items/ITEM/ID.unproven   that copy has failed its proof, or is not exact
 //! ```

@@ -34,11 +34,17 @@ pub(crate) fn whole(api: &ApiState, options: BackupOptions) -> Chunks {
 }
 
 /// Returns the archive of a stored backup, which only lists the databases and volumes, and its contents once it is complete.
-pub(crate) fn platform(api: &ApiState) -> (Chunks, oneshot::Receiver<Contents>) {
+pub(crate) fn platform(api: &ApiState, options: BackupOptions) -> (Chunks, oneshot::Receiver<Contents>) {
     let (api, (finished, contents)) = (api.clone(), oneshot::channel());
     let archive = ArchiveWriter::stream(|writer| async move {
-        let (contents, items) = add_platform(&api, &writer).await?;
+        let (mut contents, items) = add_platform(&api, &writer).await?;
         let listed: Vec<ListedItem> = items.into_iter().map(|item| item.listed).collect();
+
+        // These stay in the list, so that a restore finds their earlier copies.
+        for item in listed.iter().filter(|item| is_unwanted(item, options)) {
+            contents.left_out.push(format!("{}, as requested", item.description));
+        }
+
         writer.add_json(ITEMS, &listed).await?;
         writer.add_json(CONTENTS, &contents).await?;
         let _ = finished.send(contents); // the backup may have been given up
@@ -90,7 +96,7 @@ async fn add_item(
     contents: &mut Contents,
 ) -> Result<()> {
     let description = &item.listed.description;
-    if item.listed.kind == ItemKind::Volume && options.without_volumes {
+    if is_unwanted(&item.listed, options) {
         contents.left_out.push(format!("{description}, as requested"));
     } else if let Some(host) = item.absent_host(api).await? {
         // The other apps need their backup all the more.
@@ -105,6 +111,10 @@ async fn add_item(
         contents.volumes.extend(copy.contents.volumes);
     }
     Ok(())
+}
+
+pub(crate) fn is_unwanted(item: &ListedItem, options: BackupOptions) -> bool {
+    item.kind == ItemKind::Volume && options.without_volumes
 }
 
 /// Returns whether the item is a database that has been deleted since its listing.

@@ -6,10 +6,10 @@ use flynn_background::Outcome;
 use flynn_core::ApiState;
 use flynn_destination::Bucket;
 use flynn_store::Result;
-use flynn_types::backup::{CopyState, Destination, ItemKind};
+use flynn_types::backup::{CopyState, Destination};
 use tracing::warn;
 
-use crate::copies;
+use crate::copies::{self, StoredCopy};
 use crate::location::BackupLocation;
 
 /// Needs no lock, because two controllers come to the same result.
@@ -24,7 +24,7 @@ pub(crate) async fn pass(api: ApiState) -> Result<Outcome> {
 pub(crate) async fn check_files(api: &ApiState) -> Result<()> {
     // The records are read first, so each of their files was complete before its bucket is listed.
     let mut copies = copies::list(&mut *api.sql().await?, None).await?;
-    copies.retain(|copy| copy.has_own_file || copy.summary.kind == ItemKind::Platform);
+    copies.retain(StoredCopy::owns_its_file);
     copies.retain(|copy| copy.summary.state.has_data() || copy.summary.state == CopyState::Missing);
 
     let mut listings = BTreeMap::new();

@@ -26,6 +26,11 @@ pub(crate) struct StoredCopy {
 }
 
 impl StoredCopy {
+    /// Each file has one such copy: the archive of a backup belongs to the platform.
+    pub(crate) fn owns_its_file(&self) -> bool {
+        self.has_own_file || self.summary.kind == ItemKind::Platform
+    }
+
     pub(crate) fn file_name(&self) -> FileName<'_> {
         FileName { backup: &self.summary.backup, item: self.has_own_file.then_some(&self.summary.item) }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::Utc;
 use flynn_core::ApiState;
 use flynn_store::Result;
-use flynn_types::backup::{BackupCopy, CopyState, ItemKind};
+use flynn_types::backup::{BackupCopy, CopyState};
 use tracing::warn;
 
 use crate::copies::{self, StoredCopy};
@@ -15,18 +15,19 @@ use crate::retention::{self, History};
 
 pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let settings = queries::plan(&mut *api.sql().await?).await?.settings;
-    let mut files = copies::list(&mut *api.sql().await?, None).await?;
-    files.retain(|copy| copy.has_own_file || copy.summary.kind == ItemKind::Platform);
+    let all = copies::list(&mut *api.sql().await?, None).await?;
 
     let mut by_item: BTreeMap<&str, Vec<&StoredCopy>> = BTreeMap::new();
-    for copy in &files {
+    for copy in &all {
         by_item.entry(&copy.summary.item).or_default().push(copy);
     }
+    // An item without any file of its own is in the platform's server, or was deleted before an update.
+    by_item.retain(|_, copies| copies.iter().any(|copy| copy.owns_its_file()));
     let histories = by_item.iter().map(|(item, copies)| (*item, history(copies))).collect();
     let expired = retention::expired(&histories, &settings, Utc::now());
 
     let mut broken_places = BTreeSet::new();
-    for copy in &files {
+    for copy in all.iter().filter(|copy| copy.owns_its_file()) {
         let BackupCopy { item, backup, state, .. } = &copy.summary;
         let is_expired = expired.contains(&(item, backup));
         if !is_expired && (*state != CopyState::Failed || copy.place.is_none()) {
@@ -60,8 +61,11 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
 }
 
 fn history<'a>(copies: &[&'a StoredCopy]) -> History<'a> {
-    let mut history = History { gone_since: copies.first().and_then(|copy| copy.gone_since), ..History::default() };
-    for copy in copies.iter().filter(|copy| copy.summary.state != CopyState::Writing) {
+    let mut history = History { gone_since: copies.iter().find_map(|copy| copy.gone_since), ..History::default() };
+    let last_good = copies.iter().find(|copy| copy.summary.state == CopyState::Good);
+    history.last_good_archive = last_good.filter(|copy| !copy.owns_its_file()).map(|copy| &*copy.summary.backup);
+
+    for copy in copies.iter().filter(|copy| copy.owns_its_file() && copy.summary.state != CopyState::Writing) {
         let is_on_host = copy.place.as_ref().is_some_and(|place| !place.name().contains("://"));
         history.copies.push((&copy.summary, is_on_host));
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_backup::complete::ListedItem;
+use flynn_backup::restore::LOADING_VARIABLE;
 use flynn_core::{ApiState, hosts, resources};
 use flynn_destination::copies::ItemData;
 use flynn_destination::streams;
@@ -87,6 +88,10 @@ impl Listing {
         let is_tenant = TenantId::parse(&resource.external_id).is_some();
         if apps.is_empty() && !resource.apps.is_empty() && !is_tenant {
             return; // the platform's own
+        }
+
+        if resource.env.contains_key(LOADING_VARIABLE) {
+            return; // a restore is filling it, and no app has it yet
         }
 
         let description = format!("the {provider} resource {} of {}", resource.id, self.app_of(&resource));

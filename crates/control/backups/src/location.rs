@@ -11,6 +11,7 @@ use flynn_destination::{Bucket, names};
 use flynn_instances::Watched;
 use flynn_store::Result;
 use flynn_types::backup::Destination;
+use flynn_types::roster::{self, Absences};
 use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 
@@ -132,7 +133,10 @@ impl BackupLocation {
     pub(crate) async fn read(&self, api: &ApiState, name: FileName<'_>) -> Result<Option<Chunks>> {
         match self {
             Self::Host(host) => {
-                let Some(host) = host_unless_removed(api, host).await? else { return Ok(None) };
+                let host = match hosts::find(api, host).await {
+                    Err(_) if is_removed(api, host).await => return Ok(None),
+                    host => host?,
+                };
                 match host.client.read_backup(&name.on_host()).await {
                     Err(err) if err.is_not_found() => Ok(None),
                     file => Ok(Some(streams::from_body(file.map_err(host_error)?.bytes))),
@@ -162,9 +166,9 @@ impl BackupLocation {
 
     pub(crate) async fn delete(&self, api: &ApiState, name: FileName<'_>) -> Result<()> {
         match self {
-            Self::Host(host) => match host_unless_removed(api, host).await? {
-                Some(host) => host.client.delete_backup(&name.on_host()).await.map_err(host_error),
-                None => Ok(()),
+            Self::Host(host) => match hosts::find(api, host).await {
+                Err(_) if is_removed(api, host).await => Ok(()),
+                host => host?.client.delete_backup(&name.on_host()).await.map_err(host_error),
             },
             Self::Bucket(destination) => {
                 // In this order, no copy loses its mark and passes for a usable one.
@@ -180,11 +184,11 @@ async fn room_on(api: &ApiState, host: &str) -> Result<u64> {
     hosts::find(api, host).await?.client.room_for_backup().await.map_err(host_error)
 }
 
-async fn host_unless_removed(api: &ApiState, id: &String) -> Result<Option<hosts::Host>> {
-    match hosts::find(api, id).await {
-        Err(_) if hosts::down(api).await.is_some_and(|down| !down.contains(id)) => Ok(None),
-        host => host.map(Some),
-    }
+/// A host that has only just stopped is not on the roster yet, and still has its files.
+async fn is_removed(api: &ApiState, host: &str) -> bool {
+    let Some(discoverd) = api.discoverd() else { return false };
+    let roster = discoverd.document::<Absences>(roster::SERVICE).read().await;
+    roster.is_ok_and(|roster| roster.is_some_and(|roster| roster.value.is_removed(host)))
 }
 
 /// Estimates the size of an upload from above. The limit keeps its parts small enough for the controller's memory.

@@ -21,6 +21,27 @@ pub(crate) struct History<'a> {
     /// The last copy has not fitted on a host.
     pub(crate) needs_room: bool,
     pub(crate) gone_since: Option<DateTime<Utc>>,
+    /// The backup whose own archive holds the item's last good copy, as the archives of earlier releases do.
+    pub(crate) last_good_archive: Option<&'a str>,
+}
+
+/// The days, weeks and months that have a copy already. Only those count, so a long outage deletes nothing.
+struct Periods([(&'static str, u16, BTreeSet<String>); 3]);
+
+impl Periods {
+    fn new(settings: &BackupSettings) -> Self {
+        let limits = [("%F", settings.keep_daily), ("%G-%V", settings.keep_weekly), ("%Y-%m", settings.keep_monthly)];
+        Self(limits.map(|(format, limit)| (format, limit, BTreeSet::new())))
+    }
+
+    /// Returns whether a copy of this time is the first one of a period that is kept. Takes the times newest first.
+    fn take(&mut self, time: DateTime<Utc>) -> bool {
+        let mut is_first = false;
+        for (format, limit, seen) in &mut self.0 {
+            is_first |= seen.len() < usize::from(*limit) && seen.insert(time.format(format).to_string());
+        }
+        is_first
+    }
 }
 
 /// Takes the histories by item, where the platform's has the empty id. Returns the item and the backup of each expired copy.
@@ -31,14 +52,20 @@ pub(crate) fn expired<'a>(
 ) -> BTreeSet<(&'a str, &'a str)> {
     let platform = histories.get("");
     let is_short_of_room = platform.is_some_and(|platform| platform.needs_room);
-    let kept_backups = platform.map(|platform| kept(platform, is_short_of_room, settings, now)).unwrap_or_default();
+    let mut kept_backups = platform.map(|platform| kept(platform, is_short_of_room, settings, now)).unwrap_or_default();
+
+    let is_given_up = |history: &History<'_>| history.gone_since.is_some_and(|since| now - since > GONE_ITEM_GRACE);
+    kept_backups.extend(histories.values().filter(|it| !is_given_up(it)).filter_map(|it| it.last_good_archive));
 
     let mut expired = BTreeSet::new();
     for (item, history) in histories {
         let mut kept = kept(history, is_short_of_room || history.needs_room, settings, now);
+        if item.is_empty() {
+            kept.clone_from(&kept_backups);
+        }
 
         // Nothing thins out an item that gets no new copies. Its copies still belong to the backups that are kept.
-        if history.gone_since.is_some_and(|since| now - since > GONE_ITEM_GRACE) {
+        if is_given_up(history) {
             kept.retain(|backup| kept_backups.contains(backup));
         }
 
@@ -56,8 +83,8 @@ fn kept<'a>(
     now: DateTime<Utc>,
 ) -> BTreeSet<&'a str> {
     let limit_on_hosts = if needs_room { 1 } else { KEPT_ON_HOSTS };
-    let mut periods = [("%F", settings.keep_daily), ("%G-%V", settings.keep_weekly), ("%Y-%m", settings.keep_monthly)]
-        .map(|(format, limit)| (format, usize::from(limit), BTreeSet::new()));
+    let mut usable_periods = Periods::new(settings);
+    let mut unproven_periods = Periods::new(settings);
 
     let mut kept = BTreeSet::new();
     let mut newer: BTreeMap<CopyState, usize> = BTreeMap::new();
@@ -66,18 +93,18 @@ fn kept<'a>(
         let newer_usable = count(CopyState::Good) + count(CopyState::Stored);
 
         let mut is_kept = copy.state == CopyState::Good && count(CopyState::Good) == 0;
-        if !copy.state.is_usable() {
-            let limit = if *is_on_host && copy.state == CopyState::Unproven { limit_on_hosts } else { KEPT_FAILURES };
-            is_kept |= newer_usable == 0 && count(copy.state) < limit;
-        } else if *is_on_host {
+        let time = copy.created_at.0.unwrap_or(now);
+        if copy.state.is_usable() && *is_on_host {
             is_kept |= newer_usable < limit_on_hosts;
-        } else {
-            let time = copy.created_at.0.unwrap_or(now);
-            is_kept |= newer_usable == 0 || now - time < TimeDelta::days(1);
-            // Only periods that have a copy count, so a long outage deletes nothing.
-            for (format, limit, seen) in &mut periods {
-                is_kept |= seen.len() < *limit && seen.insert(time.format(format).to_string());
-            }
+        } else if copy.state.is_usable() {
+            is_kept |= usable_periods.take(time) || newer_usable == 0 || now - time < TimeDelta::days(1);
+        } else if newer_usable == 0 {
+            is_kept |= match copy.state {
+                CopyState::Unproven if *is_on_host => count(copy.state) < limit_on_hosts,
+                // A volume that is always too busy for an exact copy has no other history.
+                CopyState::Unproven => unproven_periods.take(time) || count(copy.state) < KEPT_FAILURES,
+                state => count(state) < KEPT_FAILURES,
+            };
         }
 
         if is_kept {
@@ -143,6 +170,19 @@ mod tests {
 
         let kept = ages(history(&platform, false), history(&item, false), &nothing);
         assert_eq!(kept, [&[0, 1, 2, 200, 201, 202, 400][..], &[0, 1, 3]]);
+    }
+
+    #[test]
+    fn the_archive_of_an_earlier_release_stays_while_it_has_an_items_last_good_copy() {
+        let (platform, failed) = (nightly(0, &[Good; 6]), nightly(0, &[Failed; 4]));
+        let item = History { last_good_archive: Some("4"), ..history(&failed, true) };
+        assert_eq!(ages(history(&platform, true), item, &BackupSettings::default())[0], [0, 1, 2, 4]);
+    }
+
+    #[test]
+    fn a_volume_that_is_never_quiet_keeps_a_history_of_unproven_copies() {
+        let copies = nightly(0, &[Unproven; 365]);
+        assert_eq!(ages(History::default(), history(&copies, false), &BackupSettings::default())[1], A_YEAR_THINNED);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use flynn_destination::copies::ItemData;
 use flynn_instances::tenant;
 use flynn_store as store;
 use flynn_store::Result;
-use flynn_types::backup::{BackupState, Contents, CopyState, ItemKind, StoredBackup};
+use flynn_types::backup::{BackupOptions, BackupState, Contents, CopyState, ItemKind, StoredBackup};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tracing::warn;
 
@@ -24,12 +24,15 @@ use crate::{archive, copies};
 const MAX_CONCURRENT_ITEMS: usize = 2;
 /// An item that trickles on for longer must not keep the next night's backup from starting.
 const ITEM_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+/// The proofs of all other items wait meanwhile.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The files of a busy volume may be quiet for the next attempt.
 const MAX_EXACT_ATTEMPTS: usize = 3;
 
 struct Run<'a> {
     api: &'a ApiState,
     backup: &'a StoredBackup,
+    options: BackupOptions,
     place: BackupLocation,
     /// No file of this backup is larger.
     expected_bytes: u64,
@@ -50,7 +53,13 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
     let destination = queries::plan(&mut *api.sql().await?).await?.settings.destination;
     let place = BackupLocation::choose(api, destination).await?;
     queries::set_place(&mut *api.sql().await?, id, Some(&place)).await?;
-    let run = Run { api, backup: &record.backup, place, expected_bytes: location::used_bytes(api).await? };
+    let run = Run {
+        api,
+        backup: &record.backup,
+        options: record.options,
+        place,
+        expected_bytes: location::used_bytes(api).await?,
+    };
 
     let platform = run.save_platform().await.map_err(store::Error::message);
     match &platform {
@@ -64,7 +73,7 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
         Err(_) => {}
     }
 
-    let items = run.items_to_save(record).await?;
+    let items = run.items_to_save().await?;
     let saving: Vec<_> = items.iter().map(|item| run.save_item(item).boxed()).collect();
     let written: Vec<_> = stream::iter(saving).buffer_unordered(MAX_CONCURRENT_ITEMS).try_collect().await?;
 
@@ -73,10 +82,13 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
         set_state(api, id, BackupState::Proving, "").await?;
         platform = run.prove_platform(contents).await.and(platform);
     }
+    if platform.is_ok() {
+        // A lost cluster can come back from here on, however long the other proofs take.
+        platform = run.place.mark_good(id).await.and(platform);
+    }
     run.prove_items(written.into_iter().flatten().collect()).await?;
 
     platform?;
-    run.place.mark_good(id).await?;
     *outcome = BackupState::Good;
     Ok(())
 }
@@ -88,7 +100,7 @@ pub(crate) async fn set_state(api: &ApiState, id: &str, state: BackupState, erro
 
 impl Run<'_> {
     async fn save_platform(&self) -> Result<Contents> {
-        let (archive, contents) = archive::platform(self.api);
+        let (archive, contents) = archive::platform(self.api, self.options);
         let size =
             self.place.write(self.api, FileName::of_backup(&self.backup.id), archive, self.expected_bytes).await?;
 
@@ -102,20 +114,13 @@ impl Run<'_> {
         proof::prove_platform(self.api, archive.ok_or_else(|| failure(queries::MISSING))?, contents).await
     }
 
-    async fn items_to_save(&self, record: &Record) -> Result<Vec<Item>> {
-        let items = Listing::read(self.api).await?.items;
+    async fn items_to_save(&self) -> Result<Vec<Item>> {
+        let mut items = Listing::read(self.api).await?.items;
         let ids: Vec<&str> = items.iter().map(|item| &*item.listed.id).collect();
         copies::note_present(&mut *self.api.sql().await?, &ids).await?;
 
-        let mut wanted = Vec::new();
-        for item in items {
-            if item.listed.kind == ItemKind::Volume && record.options.without_volumes {
-                self.leave_out(&item, "as requested").await?;
-            } else {
-                wanted.push(item);
-            }
-        }
-        Ok(wanted)
+        items.retain(|item| !archive::is_unwanted(&item.listed, self.options));
+        Ok(items)
     }
 
     fn name_of<'a>(&'a self, item: &'a Item) -> FileName<'a> {
@@ -186,7 +191,15 @@ impl Run<'_> {
         let mut prover = Prover::new(self.api, databases);
 
         for Written { item, .. } in written {
-            match self.prove_item(&mut prover, item).await {
+            let verdict = match tokio::time::timeout(PROOF_TIMEOUT, self.prove_item(&mut prover, item)).await {
+                Ok(verdict) => verdict,
+                Err(_) => {
+                    prover.remove_scratch().await?;
+                    Verdict::Untested("loading it took more than 6 hours".to_owned())
+                }
+            };
+
+            match verdict {
                 Verdict::Good => self.record(item, CopyState::Good, "").await?,
                 Verdict::Untested(reason) => {
                     self.record(item, CopyState::Stored, &format!("it could not be proven: {reason}")).await?;
@@ -223,11 +236,6 @@ impl Run<'_> {
         // Earlier clients know only this list.
         warn!(id = self.backup.id, item = item.listed.id, %state, error, "a copy is not good");
         let text = format!("a good copy of {} ({state}): {error}", item.listed.description);
-        queries::add_left_out(&mut *self.api.sql().await?, &self.backup.id, &text).await
-    }
-
-    async fn leave_out(&self, item: &Item, reason: &str) -> Result<()> {
-        let text = format!("{}, {reason}", item.listed.description);
         queries::add_left_out(&mut *self.api.sql().await?, &self.backup.id, &text).await
     }
 }

@@ -22,7 +22,7 @@ impl Tenants<'_> {
     pub(crate) async fn load(&self, resource: &Resource, original: &Resource) -> Result<()> {
         let loading = || format!("load the database {}", original.id);
         let (dump, options, limits) = self.dump_of(original).await?;
-        self.cluster.load_dump(&resource.id, &options, dump).await.with_context(loading)?;
+        self.cluster.restore_resource(&resource.id, &options, dump).await.with_context(loading)?;
         self.cluster.set_database_limits(resource, &limits).await.with_context(loading).map(drop)
     }
 

@@ -1,7 +1,7 @@
 //! `flynn resource restore`
 
 use flynn_controller_client::Client;
-use flynn_types::backup::LATEST;
+use flynn_types::backup::{CopyState, LATEST};
 use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::{ResourceOptions, TenantId};
 use flynn_types::operation::{MoveTarget, Operation, RESULT_RESOURCE, RestorePoint};
@@ -33,6 +33,10 @@ pub(super) async fn run(
         None => only_database(controller, app).await?,
     };
 
+    if point.backup.as_deref() == Some(LATEST) {
+        warn_of_older_copy(controller, app, &old.resource.id).await?;
+    }
+
     if !arguments.has("--replace") {
         let options = options_of_copy(controller, &old, point, target).await?;
         let name = arguments.value("--as").unwrap_or_default();
@@ -41,11 +45,27 @@ pub(super) async fn run(
     }
 
     refuse_shared(&old)?;
-    if let Some(operation) = controller.restore_resource(app, &old.resource.id, &point, target).await? {
+    if let Some(operation) = controller.start_resource_restore(app, &old.resource.id, &point, target).await? {
         return follow(controller, operation).await;
     }
     let options = options_of_copy(controller, &old, point, target).await?;
     copy_and_switch(controller, app, &old, options, "Restore").await
+}
+
+/// The newest usable copy may be weeks old if the later ones have failed.
+async fn warn_of_older_copy(controller: &Client, app: &str, resource_id: &str) -> Result<(), Failure> {
+    let mut copies = controller.app_backup_copies(app).await?.unwrap_or_default();
+    copies.retain(|copy| copy.item == resource_id && copy.state != CopyState::Writing);
+
+    if let Some((newest, older)) = copies.split_first().filter(|(newest, _)| !newest.state.is_usable())
+        && let Some(usable) = older.iter().find(|copy| copy.state.is_usable())
+    {
+        output::message(&format!(
+            "The newest copy ({}) is not usable ({}), so this restores the older copy of the backup {}.",
+            newest.backup, newest.state, usable.backup
+        ));
+    }
+    Ok(())
 }
 
 async fn follow(controller: &Client, operation: Operation) -> Result<(), Failure> {

@@ -187,12 +187,25 @@ async fn restore_backup(controller: &Client, app: &str, reference: &str, argumen
         return Err(Failure::new(format!("no backup {reference} has a volume of {job}: see `flynn -a {app} backup`")));
     }
 
+    // An older backup may have a path that the job has given up since.
+    let mut present = controller.app_volumes(app).await?;
+    present.retain(|it| it.owner().is_some_and(|owner| names.contains(&owner)));
+    let newest = chosen.values().map(|(backup, _)| *backup).max();
+    chosen.retain(|path, (backup, _)| Some(*backup) == newest || present.iter().any(|it| it.path == **path));
+    for volume in present.iter().filter(|it| !chosen.contains_key(&it.path)) {
+        output::message(&format!(
+            "{} is not restored, because it has no usable copy: see `flynn backup copies`.",
+            volume.path
+        ));
+    }
+
     let mut restored = Vec::new();
     for (backup, saved) in chosen.into_values() {
         restored.push((controller.copy_saved_volume(app, backup, &saved.id).await?, saved.number, backup));
     }
     for (copy, number, backup) in restored {
         if arguments.has("--replace") {
+            output::message(&format!("Restored the files of {} from the backup {backup}.", copy.path));
             switch(controller, app, &copy, number).await?;
         } else {
             output::message(&format!(

@@ -11,7 +11,7 @@ use flynn_operations::without_details;
 use flynn_store as store;
 use flynn_store::{HasUuid as _, Result};
 use flynn_types::access::Action;
-use flynn_types::backup::{AppBackup, BackupCopy, BackupState, CopyFilter};
+use flynn_types::backup::{AppBackup, BackupCopy, BackupState, CopyFilter, CopyState};
 use flynn_types::controller::App;
 use sqlx::PgConnection;
 
@@ -71,7 +71,7 @@ async fn list_of_app(
     Ok(Json(summaries))
 }
 
-/// For an app, a backup is good if all copies that it has of the app's data are usable.
+/// For an app, a backup is good if all copies that it has of the app's data are good.
 async fn backups_of_app(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<AppBackup>>> {
     let mut backups: BTreeMap<String, AppBackup> = BTreeMap::new();
     for StoredCopy { summary, contents, .. } in of_app(&mut *api.sql().await?, &app).await? {
@@ -82,8 +82,10 @@ async fn backups_of_app(State(api): State<ApiState>, Authorized(app): Authorized
         let (id, created_at) = (summary.backup, summary.created_at);
         let new = AppBackup { id: id.clone(), state: BackupState::Good, created_at, ..AppBackup::default() };
         let backup = backups.entry(id).or_insert(new);
-        if !summary.state.is_usable() {
+        if !summary.error.is_empty() {
             backup.state = BackupState::Unproven;
+        } else if summary.state == CopyState::Stored && backup.state == BackupState::Good {
+            backup.state = BackupState::Proving;
         }
         backup.resources.extend(contents.databases.into_iter().map(|saved| saved.resource));
         backup.volumes.extend(contents.volumes);

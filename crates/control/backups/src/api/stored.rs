@@ -19,8 +19,7 @@ use flynn_store as store;
 use flynn_store::{Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::backup::{
-    ArchiveFilter, BackupOptions, BackupOverview, BackupSettings, Destination, ItemKind, SettingsOptions, StoredBackup,
-    TimeRange,
+    ArchiveFilter, BackupOptions, BackupOverview, BackupSettings, Destination, SettingsOptions, StoredBackup, TimeRange,
 };
 use futures_util::{FutureExt as _, StreamExt as _};
 
@@ -125,8 +124,9 @@ async fn configure(
     // The former credentials may be about to end.
     for copy in copies::list(change.sql(), None).await? {
         if let (Some(BackupLocation::Bucket(former)), Some(new)) = (&copy.place, new)
-            && (former.url == new.url && former.env != new.env)
-            && (copy.has_own_file || copy.summary.kind == ItemKind::Platform)
+            && former.url == new.url
+            && former.env != new.env
+            && copy.owns_its_file()
         {
             let place = BackupLocation::Bucket(Destination { env: new.env.clone(), ..former.clone() });
             copies::set_place(change.sql(), copy.file_name(), Some(&place)).await?;

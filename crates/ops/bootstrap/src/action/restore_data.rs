@@ -75,6 +75,6 @@ async fn load(
     saved: &SavedDatabase,
     dump: Chunks,
 ) -> std::result::Result<(), ClientError> {
-    controller.load_dump(&resource.id, &saved.options, dump).await?;
+    controller.restore_resource(&resource.id, &saved.options, dump).await?;
     controller.set_database_limits(resource, &saved.limits).await.map(drop)
 }

@@ -35,7 +35,7 @@ fn a_broken_database_costs_only_its_own_app_the_backup() {
     );
     the_right_people_learn_of_it(&shell);
 
-    shell.run("flynn -a blog resource restore --as LATEST");
+    assert_contains(&shell.run("flynn -a blog resource restore --as LATEST"), &["the older copy of", first.trim()]);
     assert_eq!(shell.run("flynn -a blog pg psql --resource LATEST -- -Atc 'TABLE posts'"), "first\n");
     a_database_above_the_default_size_restores(&platform, &shell);
     a_vanished_copy_is_passed_over(&shell, &store, first.trim());
