@@ -6,7 +6,7 @@ use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation};
 use flynn_types::error::{ErrorCode, with_causes};
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::Route;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use uuid::Uuid;
@@ -320,28 +320,24 @@ impl<'a> Restore<'a> {
         let current =
             client.app_routes(&app.id).await.with_context(|| format!("list the routes of app {}", app.name))?;
         for route in routes::desired(&saved.routes, &self.saved.domain, &self.cluster.domain) {
-            let address = match route.kind {
-                RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
-                RouteKind::Tcp => format!("port {}", route.port),
-            };
+            let address = routes::address(&route);
             let policy = saved.route_policies.get(&route.id);
             let mut route = Route { id: String::new(), ..route };
             copy::adopt_prefix(&mut route.service, &saved.app, app);
             let set = match current.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
                 Some(existing) => {
-                    let kind = if route.kind == RouteKind::Http { "http" } else { "tcp" };
                     if let Some(policy) = policy {
                         client
                             .set_route_policy(&app.id, &existing.id, policy)
                             .await
                             .with_context(|| format!("protect {address}"))?;
                     }
-                    client.update_route(&app.id, kind, &existing.id, &route).await.map(drop)
+                    client.update_route(&app.id, routes::kind_of(&route), &existing.id, &route).await.map(drop)
                 }
                 None => client.create_route_with_policy(&app.id, &route, policy).await.map(drop),
             };
             match set {
-                Err(err) if has_code(&err, ErrorCode::Conflict) || has_code(&err, ErrorCode::Validation) => {
+                Err(err) if routes::is_refusal(&err) => {
                     report(&format!("{}: {address} does not lead to it: {err}", app.name));
                 }
                 set => set.with_context(|| format!("make the route {address}"))?,

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_controller_client::{Client, ClientError};
-use flynn_types::controller::{App, DEFAULT_DEPLOY_TIMEOUT, Formation, Job, JobState, ResourceAttachment, Volume};
+use flynn_types::controller::{
+    App, DEFAULT_DEPLOY_TIMEOUT, Formation, Job, JobState, ResourceAttachment, Volume, VolumeMount,
+};
 use tokio::time::Instant;
 
 use crate::error::{Result, ResultExt as _, failure};
 use crate::resources::assign;
+use crate::routes::RouteSnapshot;
 
 /// How long a replaced app's jobs may take to exit before its database is switched anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,6 +25,8 @@ pub(crate) struct Snapshot {
     formations: Vec<Formation>,
     attachments: Vec<ResourceAttachment>,
     volumes: Vec<Volume>,
+    mounts: Vec<VolumeMount>,
+    routes: RouteSnapshot,
     jobs: Vec<Job>,
 }
 
@@ -40,6 +45,8 @@ impl Snapshot {
             formations,
             attachments: client.attachments(id).await.with_context(reading)?.unwrap_or_default(),
             volumes: client.app_volumes(id).await.with_context(reading)?,
+            mounts: client.volume_mounts(id).await.with_context(reading)?,
+            routes: RouteSnapshot::take(client, id).await.with_context(reading)?,
             jobs: client.jobs(id).await.with_context(reading)?,
         })
     }
@@ -94,7 +101,8 @@ impl Snapshot {
         }
     }
 
-    /// Gives the stopped app its resources, its release and its volumes back. New volumes stay if jobs may have written to them.
+    /// Gives the stopped app its resources, release, volumes, mounts and routes back. New volumes stay if jobs may have
+    /// written to them.
     pub(crate) async fn put_back(&self, client: &Client, may_have_writes: bool) -> Result<(), ClientError> {
         let id = &self.app.id;
         for present in client.attachments(id).await?.unwrap_or_default() {
@@ -118,7 +126,13 @@ impl Snapshot {
         for volume in present.iter().filter(|new| !may_have_writes && self.volumes.iter().all(|it| it.id != new.id)) {
             let _ = client.delete_volume(id, &volume.id).await; // `flynn volume` lists a volume that stays
         }
-        Ok(())
+
+        for mount in client.volume_mounts(id).await? {
+            if !self.mounts.iter().any(|it| it.job_type == mount.job_type && it.path == mount.path) {
+                client.delete_volume_mount(id, &mount.job_type, &mount.path).await?;
+            }
+        }
+        self.routes.put_back(client, &self.app).await
     }
 
     /// Starts the jobs that the app had, and ends its mark.

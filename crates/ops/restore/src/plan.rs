@@ -1,5 +1,6 @@
 //! Decides what a restore does to each app, team and database. Pure.
 
+mod changes;
 mod databases;
 mod describe;
 #[cfg(test)]
@@ -34,6 +35,10 @@ pub(crate) struct Plan<'a> {
     pub(crate) databases: BTreeMap<&'a str, DatabaseAction<'a>>,
     /// The name that each team of the backup has in the cluster.
     pub(crate) teams: BTreeMap<String, String>,
+    /// The cluster as it was when the plan was made.
+    live: &'a LiveCluster,
+    /// The ids that the apps of the backup may have in the cluster.
+    known_ids: BTreeSet<String>,
 }
 
 pub(crate) struct AppPlan<'a> {
@@ -86,7 +91,7 @@ impl<'a> Plan<'a> {
         }
 
         let databases = databases::plan(&apps, live, backup.is_copy);
-        Self { apps, databases, teams }
+        Self { apps, databases, teams, live, known_ids }
     }
 
     /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.

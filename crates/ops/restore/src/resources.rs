@@ -50,6 +50,11 @@ impl<'a> Resources<'a> {
     /// Loads all databases of the apps. Each is added to `successors` before it is begun, so that the caller can discard it.
     pub(crate) async fn load(&self, apps: &[&AppPlan<'a>], successors: &mut Vec<Successor<'a>>) -> Result<()> {
         let live = self.client.all_resources().await.with_context(|| "list the resources".into())?;
+        let deleted = self.client.deleted_objects().await.with_context(|| "list the deleted objects".into())?;
+        if let Some(change) = apps.iter().find_map(|app| self.plan.find_change(app, &live, &deleted)) {
+            return Err(failure(format!("the plan is out of date, because {change}. Start the restore again")));
+        }
+
         for app in apps {
             for role in app.saved.databases() {
                 let saved_id = role.resource.id.as_str();
@@ -58,7 +63,7 @@ impl<'a> Resources<'a> {
                     continue;
                 }
 
-                let label = format!("{saved_id} of {}", app.saved.app.name);
+                let label = app.loading_label(saved_id);
                 let resource = self.choose(app, role, action).await?;
                 let mut abandoned = live.clone();
                 abandoned.retain(|it| {
@@ -199,6 +204,7 @@ impl<'a> Resources<'a> {
         for successor in successors {
             let removing = async {
                 if successor.is_new() {
+                    self.check_unused(&successor.resource.id).await?;
                     self.remove(&successor.resource).await?;
                     if !may_have_writes {
                         self.client.purge(&successor.resource.id).await.with_context(|| "purge a database".into())?;
@@ -212,6 +218,15 @@ impl<'a> Resources<'a> {
                 report(&format!("Warning: {}", flynn_types::error::with_causes(&err)));
             }
         }
+    }
+
+    /// Another restore of the same backup may have given an app a resource with the same id.
+    async fn check_unused(&self, id: &str) -> Result<()> {
+        let live = self.client.all_resources().await.with_context(|| "list the resources".into())?;
+        if live.iter().any(|it| it.id == id && !it.apps.is_empty()) {
+            return Err(failure(format!("the database {id} stays, because an app has attached it")));
+        }
+        Ok(())
     }
 
     async fn remove(&self, resource: &Resource) -> Result<()> {

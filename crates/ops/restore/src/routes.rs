@@ -1,6 +1,88 @@
-//! Adapts an app's routes to the new cluster.
+//! Adapts an app's routes to the new cluster, and puts its previous routes back.
 
-use flynn_types::router::{Certificate, Route, RouteKind};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use flynn_controller_client::{Client, ClientError};
+use flynn_types::controller::App;
+use flynn_types::error::ErrorCode;
+use flynn_types::router::{Certificate, Route, RouteKind, RoutePolicy};
+use serde_json::{Value, json};
+
+use crate::error::has_code;
+use crate::report;
+
+/// The routes of an app at one moment.
+pub(crate) struct RouteSnapshot {
+    routes: Vec<Route>,
+    /// By route id.
+    policies: BTreeMap<String, RoutePolicy>,
+}
+
+impl RouteSnapshot {
+    pub(crate) async fn take(client: &Client, app_id: &str) -> Result<Self, ClientError> {
+        Ok(Self { routes: client.app_routes(app_id).await?, policies: client.app_route_policies(app_id).await? })
+    }
+
+    /// Deletes the routes that are newer, and gives the others their settings, certificates and policies back.
+    pub(crate) async fn put_back(&self, client: &Client, app: &App) -> Result<(), ClientError> {
+        let mut present = Self::take(client, &app.id).await?;
+        // The route of a domain cannot go before the routes of its paths.
+        present.routes.sort_by_key(|route| Reverse(route.path.len()));
+
+        for route in &present.routes {
+            let policy = self.policies.get(&route.id);
+            let undone = match self.routes.iter().find(|it| it.id == route.id) {
+                Some(previous) => {
+                    if policy != present.policies.get(&route.id) {
+                        client.set_route_policy(&app.id, &route.id, &policy.cloned().unwrap_or_default()).await?;
+                    }
+                    if previous == route {
+                        continue;
+                    }
+                    client.update_route(&app.id, kind_of(route), &route.id, &for_undoing(previous)).await.map(drop)
+                }
+                None => client.delete_route(&app.id, kind_of(route), &route.id).await.map(drop),
+            };
+            match undone {
+                // This must not keep the app stopped.
+                Err(err) if is_refusal(&err) => {
+                    report(&format!("{}: the route {} stays as the backup has it: {err}", app.name, address(route)));
+                }
+                undone => undone?,
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn address(route: &Route) -> String {
+    match route.kind {
+        RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
+        RouteKind::Tcp => format!("port {}", route.port),
+    }
+}
+
+pub(crate) fn kind_of(route: &Route) -> &'static str {
+    if route.kind == RouteKind::Http { "http" } else { "tcp" }
+}
+
+/// Whether the controller's rules for routes forbid a change.
+pub(crate) fn is_refusal(err: &ClientError) -> bool {
+    has_code(err, ErrorCode::Conflict) || has_code(err, ErrorCode::Validation)
+}
+
+/// Returns the update that brings a route back. The controller keeps the certificates that an update does not mention.
+fn for_undoing(previous: &Route) -> Value {
+    let mut body = json!(Route { id: String::new(), ..for_creation(previous) });
+    if previous.kind == RouteKind::Http {
+        body["managed_certificate_domain"] = json!(previous.managed_certificate_domain);
+        if previous.certificate.is_none() {
+            body["certificate"] = Value::Null;
+        }
+    }
+    body
+}
 
 /// Returns the saved routes, plus a copy under the new cluster's domain for each route under the old one. The copies
 /// use the cluster's certificate. Domain routes precede the path routes that depend on them.
@@ -84,6 +166,21 @@ mod tests {
             ]
         );
         assert_eq!(desired(&saved, "old.test", "old.test").len(), saved.len());
+    }
+
+    #[test]
+    fn going_back_removes_only_the_certificates_that_a_route_did_not_have() {
+        let plain = for_undoing(&http("a", "/"));
+        assert_eq!(plain.get("certificate"), Some(&Value::Null));
+        assert_eq!(plain["managed_certificate_domain"], "");
+
+        let certificate = Some(Certificate { cert: "c".into(), ..Certificate::default() });
+        let own = Route { certificate, ..http("a", "/") };
+        assert_eq!(for_undoing(&own)["certificate"]["cert"], "c");
+
+        let managed = for_undoing(&Route { managed_certificate_domain: "a".into(), ..own });
+        assert_eq!(managed.get("certificate"), None);
+        assert_eq!(managed["managed_certificate_domain"], "a");
     }
 
     #[test]

@@ -99,7 +99,8 @@ impl<'a> Planner<'a, '_> {
         }
 
         let instance = instance_of(saved);
-        let is_own = in_use.is_some_and(|it| it.apps.iter().all(|id| self.is_restored(id)));
+        // An app that has attached the database since the backup is in another group, and does not stop for a swap.
+        let is_own = in_use.is_some_and(|it| it.apps.iter().all(|id| self.gets_back(id, &saved.id)));
         // The list of deleted objects does not show which resources a deleted app has taken with it.
         let may_be_deleted = self.live.deleted.iter().any(|it| it.id == saved.id || it.kind == DeletedObject::APP);
         if instance.is_some_and(|name| self.live.broken_instances.contains(&name)) {
@@ -115,6 +116,12 @@ impl<'a> Planner<'a, '_> {
 
     fn is_restored(&self, app_id: &str) -> bool {
         self.restored.iter().filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
+    }
+
+    /// Whether the app is restored, and had this resource in the backup.
+    fn gets_back(&self, app_id: &str, saved_id: &str) -> bool {
+        let holders = self.restored.iter().filter(|app| app.saved.role_of(saved_id).is_some());
+        holders.filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
     }
 
     /// Returns the ids of the apps that have a resource for more than keeping it.

@@ -256,9 +256,52 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
             |it| _ = it.in_platform_server().own(&[main("db")]).newer(&[former("db")]),
             "LoadBeside",
         ),
+        (
+            "there, and attached to another saved app since the backup",
+            |it| it.in_platform_server().own(&[main("db")]).newer(&[main("db")]).save("7", "newer", &[]),
+            "LoadBeside",
+        ),
+        (
+            "there, and shared within the restore",
+            |it| it.in_platform_server().own(&[main("db")]).newer(&[main("db")]).save("7", "newer", &[main("db")]),
+            "Swap",
+        ),
     ];
     for (name, change, expected) in cases {
         assert_eq!(Case::new(*change).action(), *expected, "{name}");
+    }
+}
+
+#[test]
+fn a_plan_that_is_confirmed_after_the_cluster_has_changed_loads_nothing() {
+    fn half_loaded(case: &mut Case) {
+        let env = [(LOADING_VARIABLE.to_owned(), "db of shop".to_owned())].into();
+        case.live.resources.push(Resource { env, ..main("db").resource });
+    }
+    fn swappable(case: &mut Case) {
+        case.in_platform_server().own(&[main("db")]);
+    }
+
+    // Each case has the cluster at the time of the plan, the cluster at the time of the load, and whether the plan is stale.
+    let cases: &[(&str, Change, Change, bool)] = &[
+        ("unchanged", |_| {}, |_| {}, false),
+        ("another app deleted", |_| {}, |it| it.delete("5", DeletedObject::APP), false),
+        ("restored", |_| {}, |it| _ = it.own(&[main("db")]), true),
+        ("restored, and detached", |_| {}, |it| it.live.resources.push(main("db").resource), true),
+        ("restored, and removed", |_| {}, |it| it.delete("db", "postgres"), true),
+        ("restored, and deleted with its app", |_| {}, |it| it.delete("1", DeletedObject::APP), true),
+        ("being restored", |_| {}, half_loaded, true),
+        ("interrupted before the plan", half_loaded, half_loaded, false),
+        ("finished after the plan", half_loaded, |it| _ = it.own(&[main("db")]), true),
+        ("replaced", |it| _ = it.own(&[main("db")]), |it| _ = it.own(&[former("db"), main("next")]), true),
+        ("ready for a swap", swappable, swappable, false),
+        ("shared before a swap", swappable, |it| _ = it.own(&[main("db")]).newer(&[main("db")]), true),
+    ];
+    for (name, before, after, is_stale) in cases {
+        let live = Case::new(*after).live;
+        let change =
+            Case::new(*before).with_plan(|plan| plan.find_change(&plan.apps[0], &live.resources, &live.deleted));
+        assert_eq!(change.is_some(), *is_stale, "{name}: {change:?}");
     }
 }
 
