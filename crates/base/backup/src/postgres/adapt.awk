@@ -9,6 +9,7 @@ BEGIN {
   IDENTIFIER = "((\"[^\"]*\")+|[A-Za-z_\200-\377][A-Za-z0-9_$\200-\377]*)"
   NAME = "^" IDENTIFIER "(\\." IDENTIFIER ")?"
   POLICY = "^CREATE POLICY " IDENTIFIER " ON " IDENTIFIER "(\\." IDENTIFIER ")?( AS RESTRICTIVE)?( FOR [A-Z]+)? TO "
+  for (byte = 1; byte < 256; byte++) HEX[sprintf("%c", byte)] = sprintf("%02x", byte)
   schema = "public"
   owner = dumping_role = ENVIRON["DUMPING_ROLE"]
 }
@@ -61,29 +62,40 @@ function create_extension(name, schema) {
   gsub(/[";']/, "", name)
   gsub(/[";']/, "", schema)
   return "DO $flynn$ DECLARE f record; BEGIN " \
-    "BEGIN " $0 " EXCEPTION WHEN OTHERS THEN RAISE WARNING 'left out the extension " name ": %', SQLERRM; END; " \
+    "BEGIN " $0 " EXCEPTION WHEN OTHERS THEN RAISE WARNING 'left out the extension %: %', " literal(name) ", SQLERRM; END; " \
     "FOR f IN SELECT p.* FROM pg_extension e JOIN pg_depend d ON d.refobjid = e.oid AND d.classid = 'pg_proc'::regclass " \
-    "JOIN pg_proc p ON p.oid = d.objid WHERE extname = '" name "' AND extname IN ('uuid-ossp', 'pgcrypto') AND NOT p.proretset " \
-    "AND '" schema "' NOT IN ('public', 'pg_catalog') AND extnamespace = 'public'::regnamespace LOOP " \
+    "JOIN pg_proc p ON p.oid = d.objid WHERE extname = " literal(name) " AND extname IN ('uuid-ossp', 'pgcrypto') AND NOT p.proretset " \
+    "AND " literal(schema) " NOT IN ('public', 'pg_catalog') AND extnamespace = 'public'::regnamespace LOOP " \
     "EXECUTE format('CREATE OR REPLACE FUNCTION %I.%I(%s) RETURNS %s LANGUAGE sql %s AS $body$ SELECT public.%I(%s) $body$', " \
-    "'" schema "', f.proname, pg_get_function_arguments(f.oid), pg_get_function_result(f.oid), " \
+    literal(schema) ", f.proname, pg_get_function_arguments(f.oid), pg_get_function_result(f.oid), " \
     "CASE f.provolatile WHEN 'i' THEN 'IMMUTABLE' ELSE 'VOLATILE' END, f.proname, " \
     "(SELECT string_agg('$' || n, ', ') FROM generate_series(1, f.pronargs) n)); END LOOP; END $flynn$;"
 }
 
-function literal(text) {
-  gsub(/'/, "''", text)
-  return "'" text "'"
+# Returns text as an expression. Escapes would depend on standard_conforming_strings, and on the encoding, in which a
+# character may end with the byte of a backslash.
+function literal(text,    digits, i) {
+  for (i = 1; i <= length(text); i++) digits = digits HEX[substr(text, i, 1)]
+  return "pg_catalog.convert_from(pg_catalog.decode('" digits "', 'hex'), pg_catalog.pg_client_encoding())"
 }
 
 function note(kind, name) {
-  print "INSERT INTO flynn_dumped VALUES (" literal(kind) ", " literal(schema) ", " literal(name) ");" >> "objects"
+  print "INSERT INTO pg_temp.flynn_dumped VALUES (" literal(kind) ", " literal(schema) ", " literal(name) ");" >> "objects"
 }
 
 # Notes the name that follows the keywords which have just matched.
 function note_name(kind,    rest) {
   rest = substr($0, RLENGTH + 1)
   if (toupper(rest) !~ /^IF NOT EXISTS/ && match(rest, NAME)) note(kind, substr(rest, 1, RLENGTH))
+}
+
+# Takes the schema for new objects from the search path that follows the keywords which have just matched.
+function follow_search_path(    path) {
+  path = substr($0, RLENGTH + 1)
+  gsub(/'/, "", path)
+  sub(/^"?\$user"?, */, "", path)
+  schema = match(path, NAME) ? substr(path, 1, RLENGTH) : "public"
+  if (toupper(schema) == "DEFAULT") schema = "public"
 }
 
 # Indexes, triggers and the like need no note, because they go with their tables.
@@ -94,13 +106,10 @@ function note_object() {
   else if (match(upper, /^CREATE OPERATOR .* \(/)) note("operator", substr($0, 17, RLENGTH - 18))
   else if (/^SELECT pg_catalog\.lo_create\('[0-9]+'\);/) note("large object", substr($0, 30, index($0, ")") - 31))
   else if (/^SET client_encoding = '[A-Za-z0-9_]*';\r?$/) print >> "objects"
-  # Dumps from before 2018 do not qualify names.
-  else if (match(upper, /^SET SEARCH_PATH (=|TO) /)) {
-    schema = substr($0, RLENGTH + 1)
-    sub(/^"\$user", */, "", schema)
-    gsub(/'/, "", schema)
-    schema = match(schema, NAME) ? substr(schema, 1, RLENGTH) : "public"
-  }
+  # Scripts, and dumps from before 2018, do not qualify names. If a change of the schema is missed here, flynn_check notices.
+  else if (match(upper, /^[ \t]*SET +((SESSION|LOCAL) +)?(SEARCH_PATH( *=| +TO)|SCHEMA) */)) follow_search_path()
+  else if (match(upper, /^[ \t]*SELECT +(PG_CATALOG\.)?SET_CONFIG *\( *'SEARCH_PATH' *, */)) follow_search_path()
+  else if (upper ~ /^[ \t]*RESET +(SEARCH_PATH|ALL)/) schema = "public"
 }
 
 # The app takes the place of the table's owner, so it also does in the table's policies.

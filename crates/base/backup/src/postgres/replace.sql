@@ -7,6 +7,8 @@
 -- The objects that the dump creates, as it spells them. Names without a schema are in `schema`.
 CREATE TEMP TABLE flynn_dumped (kind text, schema text, name text);
 CREATE TEMP TABLE flynn_dropped (classid oid, objid oid, type text, identity text);
+-- The dropped objects that the dump itself must create again. `test` is a query that tells whether it has.
+CREATE TEMP TABLE flynn_replaced (description text, test text);
 -- The objects that must exist again after the load. `test` is a query that tells whether one does.
 CREATE TEMP TABLE flynn_kept (position bigint, description text, test text, definition text, error text);
 
@@ -116,6 +118,16 @@ BEGIN
       AND kind = CASE WHEN classid IN ('pg_class'::regclass, 'pg_type'::regclass) THEN 'relation'
         WHEN classid = 'pg_proc'::regclass THEN 'routine' ELSE type END);
   ANALYZE flynn_dropped;
+
+  -- Routines and operators are in flynn_kept, and large objects have no schema.
+  INSERT INTO flynn_replaced
+  SELECT format('%s %s', dropped.type, identity), CASE
+    -- A table may come back as a view or a type.
+    WHEN classid IN ('pg_class'::regclass, 'pg_type'::regclass)
+      THEN format('SELECT to_regclass(%1$L) IS NOT NULL OR to_regtype(%1$L) IS NOT NULL', identity)
+    ELSE format('SELECT true FROM pg_get_object_address(%L, %L, %L)', address.type, object_names, object_args) END
+  FROM flynn_dropped dropped, pg_identify_object_as_address(classid, objid, 0) address
+  WHERE classid NOT IN ('pg_proc'::regclass, 'pg_operator'::regclass) AND dropped.type <> 'large object';
   CALL pg_temp.flynn_detach_partitions();
 
   CREATE TEMP TABLE flynn_affected AS
@@ -214,7 +226,14 @@ $$;
 CREATE PROCEDURE pg_temp.flynn_check(is_atomic boolean) LANGUAGE plpgsql AS $$
 DECLARE
   policy record;
+  lost text := (SELECT string_agg('  ' || description, E'\n' ORDER BY description) FROM pg_temp.flynn_replaced
+    WHERE pg_temp.flynn_exists(test) IS NOT TRUE);
 BEGIN
+  IF lost IS NOT NULL THEN
+    RAISE E'the dump has the names of these objects, but creates its own elsewhere or removes them again:\n%', lost
+      USING HINT = 'In the dump''s CREATE statements, write each name with its schema.';
+  END IF;
+
   IF is_atomic THEN
     PERFORM pg_temp.flynn_refuse((SELECT string_agg(format('  %s: %s', description, error), E'\n') FROM pg_temp.flynn_kept));
   ELSIF EXISTS (SELECT FROM pg_temp.flynn_kept) THEN

@@ -15,8 +15,10 @@ trap finish EXIT
 
 export PGAPPNAME="flynn pg restore $RANDOM$RANDOM"
 # The app may have set timeouts. A restore that was interrupted must not stay in the queue for a lock, ahead of the app.
+# The app's settings must not change how names and strings are read either.
 export PGOPTIONS="-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 \
-  -c client_min_messages=warning -c client_connection_check_interval=2s"
+  -c client_min_messages=warning -c client_connection_check_interval=2s \
+  -c standard_conforming_strings=on -c client_encoding=UTF8"
 HAS_RESTRICT=$(psql --help=commands | grep -F '\restrict' || true)
 export HAS_RESTRICT DUMPING_ROLE=
 

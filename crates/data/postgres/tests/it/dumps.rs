@@ -256,6 +256,42 @@ async fn a_script_that_renames_a_table_still_finds_it() {
 }
 
 #[tokio::test]
+async fn names_with_backslashes_and_quotes_are_restored_whatever_the_role_has_set() {
+    let app = App::new().await;
+    // In Shift JIS, the last byte of the second name is that of a backslash.
+    app.sql(r#"CREATE TABLE "a\'b" AS SELECT 1; CREATE TABLE "表" AS SELECT 2"#).await;
+    app.sql("ALTER ROLE CURRENT_USER SET standard_conforming_strings = off").await;
+    app.run("pg_dump -Fc -f custom; pg_dump --encoding=SJIS -f plain").await;
+
+    for file in ["custom", "plain"] {
+        app.sql(r#"DELETE FROM "a\'b"; DELETE FROM "表""#).await;
+        app.restore(file, Mode::Default).await;
+        assert_eq!(app.sql(r#"TABLE "a\'b"; TABLE "表""#).await, "1\n2", "{file}");
+    }
+}
+
+#[tokio::test]
+async fn a_script_for_another_schema_leaves_the_table_of_the_same_name() {
+    let app = App::new().await;
+    app.sql(&format!("{SHELVES}; CREATE SCHEMA archive")).await;
+    let write_script = |start: &str| std::fs::write(app.path("script"), format!("{start}\nCREATE TABLE shelves ();\n"));
+
+    for start in [
+        "SET search_path=archive;",
+        "set local search_path to archive;",
+        "SET SCHEMA 'archive';",
+        "SELECT set_config('search_path', 'archive', false);",
+    ] {
+        write_script(start).unwrap();
+        app.restore("script", Mode::Default).await;
+    }
+    write_script("DROP TABLE IF EXISTS archive.shelves; SET search_path = archive;").unwrap();
+    app.assert_refused("script", Mode::Default, &["table public.shelves"]).await;
+
+    assert_eq!(app.sql("TABLE public.shelves").await, "1|Käse");
+}
+
+#[tokio::test]
 async fn a_restore_says_that_it_waits_for_another_connection() {
     let app = App::new().await;
     app.sql(SHELVES).await;
