@@ -58,6 +58,8 @@ async fn a_file_that_is_no_whole_dump_is_refused_with_the_reason() {
         (r#"echo -n "INSERT INTO nets VALUES ('"; head -c 70000000 /dev/zero | tr '\0' a"#, "larger than"),
         ("true", "empty"),
         ("echo '-- nothing'", "no statements"),
+        ("echo 'SELECT 1;'", "creates no table"),
+        ("iconv -f CP437 -t UTF-16 mysql.sql", "PowerShell has garbled"),
         ("cat whole.sql mysql.sql", "several databases"),
         ("echo 'USE a; DROP TABLE nets; USE b;'", "several databases"),
         ("echo '<html>Not found</html>'", "not an SQL dump"),
@@ -89,6 +91,45 @@ async fn a_failed_statement_brings_the_previous_data_back() {
 
         assert!(message.contains("has its previous data") && message.contains("at line 43"), "{message}");
         assert_eq!(content(&cluster).await, before, "{last_statements}");
+    }
+}
+
+#[tokio::test]
+async fn a_row_that_the_app_writes_during_a_restore_makes_way_for_the_dump() {
+    let cluster = Cluster::of_one(&[]).await;
+    let tables = "CREATE SEQUENCE ids; CREATE TABLE visits (id INT PRIMARY KEY DEFAULT NEXTVAL(ids), total INT);
+        INSERT INTO visits VALUES (1, 5)";
+    run_sql(&cluster, APP, tables).await;
+
+    // The write comes between the creation of the table and its rows.
+    let script = format!(
+        r"{} | convert-mysql-dump | sed 's/^LOCK TABLES `visits`/INSERT INTO visits VALUES (1, 0); &/' | {}",
+        tool("dump-flynn-mysql", APP),
+        tool("load-flynn-mysql --converted", APP)
+    );
+    cluster.shell(&script).await.unwrap();
+
+    assert_eq!(run_sql(&cluster, APP, "SELECT total FROM visits").await, "5");
+}
+
+#[tokio::test]
+async fn a_failed_restore_keeps_the_history_of_the_tables_that_it_does_not_replace() {
+    let cluster = Cluster::of_one(&[]).await;
+    let table =
+        "CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING; INSERT INTO prices VALUES (1); UPDATE prices SET a = 2";
+    run_sql(&cluster, APP, table).await;
+
+    for (options, statement, reason, versions) in [
+        ("", "CREATE TABLE added (a INT)", "has its previous data", "2"),
+        ("--replace", "CREATE TABLE added (a INT)", "has its previous data", "2"),
+        ("", "DELETE FROM prices", "may change the system-versioned table prices", "2"),
+        ("", "CREATE TABLE prices (a INT)", "The history of these system-versioned tables is lost", "1"),
+    ] {
+        let input = format!("echo '{statement}; SELECT * FROM missing;'");
+        let message = restore(&cluster, options, &input).await.unwrap_err();
+
+        assert!(message.contains(reason), "{message}");
+        assert_eq!(run_sql(&cluster, APP, "SELECT COUNT(*) FROM prices FOR SYSTEM_TIME ALL").await, versions);
     }
 }
 
