@@ -93,7 +93,7 @@ const MONGO_ENV_NAMES: [&str; 4] = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MO
 /// How long an interrupted restore may take to leave its database complete.
 const RESTORE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
-/// What an instance of an earlier release does instead of a checked restore.
+/// The plain load that an instance of an earlier release runs instead of a checked restore.
 const PLAIN_MYSQL_LOAD: &str = r#"exec mysql "$@""#;
 const REFUSE_REPLACE: &str =
     "echo 'nothing was restored: this MySQL server is too old for --replace, so update the cluster first' >&2; exit 1";

@@ -20,6 +20,7 @@ mod api;
 mod cluster;
 mod order;
 mod provision;
+mod room;
 mod server;
 mod system_app;
 pub mod tenant;

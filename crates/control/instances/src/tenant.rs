@@ -19,8 +19,8 @@ use futures_util::{Stream, StreamExt as _};
 use sqlx::PgConnection;
 
 use crate::cluster::{random_name, request_error};
-use crate::server;
 use crate::watched::Watched;
+use crate::{room, server};
 
 /// Stops or starts a dedicated instance. In a shared server, the tenant gets a password that nobody knows, or its own again.
 pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) -> Result<()> {
@@ -111,7 +111,7 @@ pub async fn create_as(
         let Some(dump) = dump else { return Ok(()) };
 
         let (dump, limits) = dump.await?;
-        load(&tenant, id.instance.engine, &password, dump).await?;
+        room::guard(api, id.instance, load(&tenant, id.instance.engine, &password, dump)).await?;
         tenant.set_limits(&limits).await.map(drop).map_err(request_error)
     };
     let created = tokio::select! {
@@ -181,7 +181,7 @@ pub(crate) async fn restore(
     let interim = if engine.can_share { random_name() } else { password.clone() };
     tenant.remove().await.map_err(request_error)?;
     tenant.ensure(&interim).await.map_err(request_error)?;
-    load(&tenant, engine, &interim, dump.boxed()).await?;
+    room::guard(api, id.instance, load(&tenant, engine, &interim, dump.boxed())).await?;
     tenant.ensure(password).await.map_err(request_error)?;
     tenant.set_limits(&DatabaseLimits::default()).await.map_err(request_error)?;
 

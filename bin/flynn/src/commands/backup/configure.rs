@@ -40,9 +40,9 @@ pub(super) async fn run(controller: &Client, present: BackupSettings, arguments:
             let is_same_place = present.destination.as_ref().is_some_and(|it| it.url == url.trim_end_matches('/'));
             if is_new_key && is_same_place && !options.replace_key {
                 return Err(Failure::new(format!(
-                    "{path} does not exist, and the backups at {url} have a key already"
-                ))
-                .hint("put the saved key into that file, or add --replace-key to make a new key for later backups"));
+                    "{path} does not exist, and the backups at {url} have a key already: \
+                     put the saved key into that file, or add --replace-key to make a new key for later backups"
+                )));
             }
 
             let key = read_or_create_key(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;

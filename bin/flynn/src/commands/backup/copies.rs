@@ -66,6 +66,6 @@ pub(super) async fn check_all_good(controller: &Client, backup: &str) -> Result<
     if failed.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(format!("the backup {backup} has no good copy of {}", failed.join(", ")))
-        .hint("all other copies are good, and these items keep their earlier copies"))
+    let failed = failed.join(", ");
+    Err(Failure::new(format!("the backup {backup} has no good copy of {failed}; its other copies are good")))
 }

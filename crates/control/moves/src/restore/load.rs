@@ -6,7 +6,6 @@ use flynn_store::{self as store, Error, NewEvent, Result};
 use flynn_types::controller::{EventType, Resource};
 use flynn_types::engine::{InstanceName, TenantId};
 
-use super::room;
 use crate::notes::Notes;
 use crate::{copy, jobs};
 
@@ -23,13 +22,8 @@ pub(super) async fn run(api: &ApiState, attempt: &Attempt, mut notes: Notes) -> 
     change.commit().await?;
     api.wakeups.instances.wake();
 
-    let instance = id.instance;
-    check_takes_writes(api, &old.resource, instance).await?;
-    room::check(api, instance).await?;
-    let loaded = tokio::select! {
-        loaded = copy::load(api, attempt, &notes, &old.resource, id) => loaded?,
-        err = room::wait_until_used_up(api, instance) => return Err(err),
-    };
+    check_takes_writes(api, &old.resource, id.instance).await?;
+    let loaded = copy::load(api, attempt, &notes, &old.resource, id).await?;
 
     let mut change = api.change().await?;
     let app = jobs::lock_app(&mut change, attempt).await?;

@@ -2,7 +2,6 @@
 
 mod load;
 mod one_off_jobs;
-mod room;
 mod switch;
 mod uptime;
 

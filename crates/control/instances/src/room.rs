@@ -16,20 +16,33 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// More than a load writes between two polls. A small disk keeps a twentieth instead.
 const RESERVE_BYTES: u64 = 1 << 30;
 
+/// Runs a load, unless a host of the instance has used up its reserve, or until one has.
+pub(crate) async fn guard(
+    api: &ApiState,
+    instance: InstanceName,
+    load: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    check(api, instance).await?;
+    tokio::select! {
+        loaded = load => loaded,
+        err = wait_until_used_up(api, instance) => Err(err),
+    }
+}
+
 /// Fails if a host of the instance has used up its reserve. A host that cannot be asked does not count.
-pub(super) async fn check(api: &ApiState, instance: InstanceName) -> Result<()> {
+async fn check(api: &ApiState, instance: InstanceName) -> Result<()> {
     let Ok(Some((host, space))) = find_full_host(api, instance).await else { return Ok(()) };
 
     let text = format!(
         "there is no room for the copy: the host {host} of {instance} has only {}MB free. \
-         Free some space there, for example with `flynn undelete --purge`, or add a host and restore with --dedicated",
+         Free some space there, for example with `flynn undelete --purge`, or add a host and use --dedicated",
         space.free >> 20
     );
     Err(ApiError::conflict(text).into())
 }
 
 /// Returns the error of [`check`] once there is one.
-pub(super) async fn wait_until_used_up(api: &ApiState, instance: InstanceName) -> Error {
+async fn wait_until_used_up(api: &ApiState, instance: InstanceName) -> Error {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(err) = check(api, instance).await {
