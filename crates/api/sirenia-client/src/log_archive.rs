@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_http_client::{ClientError, Download};
+use flynn_http_client::{ClientError, Download, path_segment};
 use flynn_types::backup::LogMark;
 use http::{HeaderMap, Method};
 
@@ -14,6 +14,14 @@ const BASE_STALL_TIMEOUT: Duration = Duration::from_secs(1800);
 impl Client {
     pub async fn mark_log(&self) -> Result<LogMark, ClientError> {
         self.http.send_json(Method::POST, "/archive/mark", &()).await
+    }
+
+    /// Returns whether this server's log goes on from a mark of another origin. A peer of an earlier release never says so.
+    pub async fn continues_log(&self, origin: &str, position: u64) -> Result<bool, ClientError> {
+        match self.http.get_json(&format!("/archive/continues/{}/{position}", path_segment(origin))).await {
+            Err(err) if err.status() == Some(404) => Ok(false),
+            answer => answer,
+        }
     }
 
     pub async fn read_log(&self, from: u64, to: u64) -> Result<Download, ClientError> {

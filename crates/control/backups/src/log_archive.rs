@@ -1,7 +1,7 @@
 //! Copies the logs of PostgreSQL and MariaDB to the destination, with a base copy of each server once a day.
 //!
-//! A new series starts whenever the log cannot be continued: with another primary, after a restart, or when the server has
-//! dropped a part that was not archived yet. So no restore ever crosses a failover.
+//! A new series starts whenever the log cannot be continued: when the server has dropped a part that was not archived yet, or
+//! when the primary lacks a part that was. PostgreSQL's series survives failovers and restarts, but MariaDB's does not.
 
 use std::time::Duration;
 
@@ -83,8 +83,13 @@ impl Archiver<'_> {
         let primary = flynn_instances::primary(self.api, instance).await?;
         let mark = primary.mark_log().await.map_err(request_error)?;
         let last = archived_log::newest(&mut *self.api.sql().await?, instance, false).await?;
-        let last =
-            last.filter(|last| last.origin == mark.origin && (mark.oldest..=mark.position).contains(&last.position));
+        let mut last = last.filter(|last| (mark.oldest..=mark.position).contains(&last.position));
+        if let Some(Archived { origin, position, .. }) = &last
+            && *origin != mark.origin
+            && !primary.continues_log(origin, *position).await.map_err(request_error)?
+        {
+            last = None;
+        }
 
         let (series, start) = match last {
             Some(last) if last.position == mark.position => {

@@ -44,6 +44,7 @@ mod spare_sessions;
 mod sql;
 mod standby;
 mod tenants;
+mod timelines;
 mod tls;
 mod tunables;
 pub mod upgrade;

@@ -1,7 +1,11 @@
 //! Hands out the write-ahead log for the archive, byte by byte, so that no segment has to be ended early.
 //!
 //! The server keeps `wal_keep_size` of it for its standbys anyway. An archive that falls further behind starts again.
+//!
+//! A mark lies before a commit that the sync has acknowledged. Every peer that can take over has the log up to there, so the
+//! archive continues on that peer's timeline.
 
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -13,47 +17,78 @@ use tokio::process::Command;
 
 use crate::database::Postgres;
 use crate::dump_header::SETTINGS;
+use crate::sql::Sql;
 use crate::tenants::{query_error, unavailable};
+use crate::timelines::{SEGMENT_BYTES, Timelines};
 
-const SEGMENT_BYTES: u64 = 16 << 20;
-const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+const TIMELINE: &str =
+    "SELECT system_identifier::text, left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()";
 /// Commits a transaction, because a recovery can only stop at a commit that is later than its target.
-const MARK: &str = "SELECT pg_postmaster_start_time() || ' ' || left(pg_walfile_name(pg_logical_emit_message(true, 'flynn', '')), 8), now()";
+const MARK: &str = "SELECT now() FROM pg_logical_emit_message(true, 'flynn', '')";
+/// Returns once the sync has everything that was written before.
+const WAIT_FOR_SYNC: &str =
+    "SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'flynn', '')";
 
 /// Returns the script for [`flynn_sirenia::log_archive::replay`].
 pub fn replay_script() -> String {
     include_str!("replay.sh").replace("SETTINGS_QUERY", &SETTINGS.replace("$1", ":'user'").replace("$2", ":'database'"))
 }
 
+impl Postgres {
+    fn log_file(&self, name: &str) -> PathBuf {
+        self.volume_dir.database().join("pg_wal").join(name)
+    }
+
+    /// Returns the timelines, and the history file of the present one. The first timeline has no such file.
+    async fn timelines(&self, sql: &mut Sql) -> Result<(Timelines, Option<(PathBuf, Range<u64>)>), ApiError> {
+        let (system, current): (String, String) =
+            sqlx::query_as(TIMELINE).fetch_one(sql.connection()).await.map_err(query_error)?;
+
+        let path = self.log_file(&format!("{current}.history"));
+        let history = match tokio::fs::read_to_string(&path).await {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.map_err(|err| ApiError::conflict(format!("cannot read {}: {err}", path.display())))?,
+        };
+
+        let timelines = u32::from_str_radix(&current, 16).ok().and_then(|it| Timelines::parse(&system, it, &history));
+        let timelines = timelines.ok_or_else(|| ApiError::conflict(format!("{} is damaged", path.display())))?;
+        Ok((timelines, (!history.is_empty()).then_some((path, 0..history.len() as u64))))
+    }
+}
+
 #[async_trait]
 impl ArchivedLog for Postgres {
     async fn mark(&self) -> Result<LogMark, ApiError> {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
-        let (origin, time) = sqlx::query_as(MARK).fetch_one(sql.connection()).await.map_err(query_error)?;
+        let time = sqlx::query_scalar(MARK).fetch_one(sql.connection()).await.map_err(query_error)?;
         let position = sql.end().await.map_err(unavailable)?.0;
+        sql.execute(WAIT_FOR_SYNC).await.map_err(unavailable)?;
+
+        let origin = self.timelines(&mut sql).await?.0.origin();
         let oldest = sql.oldest_wal().await.map_err(unavailable)?.0;
         sql.close().await;
         Ok(LogMark { origin, time, position, file_start: position - position % SEGMENT_BYTES, oldest })
     }
 
+    async fn continues(&self, origin: &str, position: u64) -> Result<bool, ApiError> {
+        let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
+        let (timelines, _) = self.timelines(&mut sql).await?;
+        let end = sql.end().await.map_err(unavailable)?.0;
+        sql.close().await;
+
+        // A peer that was copied recently lacks the files from before its copy.
+        let has_files = || timelines.segments(position..end).iter().all(|(name, _)| self.log_file(name).exists());
+        Ok(timelines.continues(origin, position) && has_files())
+    }
+
     async fn files(&self, positions: Range<u64>) -> Result<Vec<(PathBuf, Range<u64>)>, ApiError> {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
-        let timeline = sql.query_text(TIMELINE).await.map_err(unavailable)?.unwrap_or_default();
+        let (timelines, history) = self.timelines(&mut sql).await?;
         let end = positions.end.min(sql.end().await.map_err(unavailable)?.0);
         sql.close().await;
 
-        let folder = self.volume_dir.database().join("pg_wal");
-        let mut files = Vec::new();
-        for segment in positions.start / SEGMENT_BYTES..end.div_ceil(SEGMENT_BYTES) {
-            let (name, start) =
-                (format!("{timeline}{:08X}{:08X}", segment >> 8, segment & 0xff), segment * SEGMENT_BYTES);
-            files.push((folder.join(name), positions.start.saturating_sub(start)..SEGMENT_BYTES.min(end - start)));
-        }
-
-        // The first page after a failover still names the former timeline.
-        let history = folder.join(format!("{timeline}.history"));
-        files.extend(history.metadata().ok().map(|file| (history, 0..file.len())));
-        Ok(files)
+        let segments = timelines.segments(positions.start..end).into_iter();
+        Ok(segments.map(|(name, bytes)| (self.log_file(&name), bytes)).chain(history).collect())
     }
 
     fn base_command(&self) -> Command {

@@ -7,6 +7,11 @@ find log -type f ! -name '*.history' -exec truncate --size=16M {} +
 rm -rf server/pg_wal server/standby.signal
 mv log server/pg_wal
 
+# The log may cross failovers. "latest" would stop at a number that an abandoned promotion has used up.
+history=$(find server/pg_wal -name '*.history' -printf '%f\n' | sort | tail -n 1)
+timeline=current
+if [ -n "$history" ]; then timeline=$((16#${history%.history})); fi
+
 touch server/recovery.signal
 echo 'local all postgres trust' >server/pg_hba.conf
 cat >server/postgresql.conf <<END
@@ -18,7 +23,7 @@ autovacuum = off
 hot_standby = off
 restore_command = 'false'
 recovery_target_time = '$TARGET_TIME+00'
-recovery_target_timeline = current
+recovery_target_timeline = '$timeline'
 recovery_target_action = promote
 END
 chown -R postgres: .

@@ -35,6 +35,11 @@ const MAX_LINE_BYTES: u64 = 200;
 pub trait ArchivedLog: Send + Sync + 'static {
     async fn mark(&self) -> Result<LogMark, ApiError>;
 
+    /// Returns whether this server's log goes on from a mark of another origin. Positions are then comparable.
+    async fn continues(&self, _origin: &str, _position: u64) -> Result<bool, ApiError> {
+        Ok(false)
+    }
+
     /// Returns the parts of files that hold the log between two positions.
     async fn files(&self, positions: Range<u64>) -> Result<Vec<(PathBuf, Range<u64>)>, ApiError>;
 
@@ -48,12 +53,20 @@ pub fn endpoints() -> Endpoints<Arc<dyn ArchivedLog>> {
     const MANAGERS: Allow = Allow::HostsAnd(Right::ManageDatabases);
     Endpoints::default()
         .route(Method::POST, "/archive/mark", MANAGERS, mark)
+        .route(Method::GET, "/archive/continues/{origin}/{position}", MANAGERS, continues)
         .route(Method::GET, "/archive/log/{from}/{to}", MANAGERS, log)
         .route(Method::GET, "/archive/base", MANAGERS, base)
 }
 
 async fn mark(State(engine): Engine) -> Result<Json<LogMark>, Failure> {
     Ok(Json(engine.mark().await?))
+}
+
+async fn continues(
+    State(engine): Engine,
+    Path((origin, position)): Path<(String, u64)>,
+) -> Result<Json<bool>, Failure> {
+    Ok(Json(engine.continues(&origin, position).await?))
 }
 
 async fn base(State(engine): Engine) -> Result<Body, Failure> {

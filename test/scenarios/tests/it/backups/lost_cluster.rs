@@ -80,7 +80,31 @@ fn lists(platform: &Platform) -> BTreeMap<String, Value> {
 
 #[test]
 fn a_cluster_comes_back_from_its_bucket_with_everything_that_the_api_lists() {
-    lose_and_restore(|_, shop, _| write_numbers(shop, 101, 110));
+    lose_and_restore(|platform, shop, _| {
+        wait_for_ranges(shop, "postgres", 1);
+        write_numbers(shop, 101, 105);
+        stop_primary(platform, shop, "flynn-postgres-17");
+        restore_the_first_seconds_after_a_failover(shop, || {});
+    });
+}
+
+fn stop_primary(platform: &Platform, shop: &Repository<'_>, server: &str) {
+    wait_until(CHANGE_TIMEOUT, server, || platform.check_instance(server)).unwrap();
+    let primary = platform.instance(server).unwrap().primary.unwrap();
+    shop.run(&format!("flynn-host stop {}", primary.meta["FLYNN_JOB_ID"]));
+}
+
+/// Writes the numbers from 106 to 110, and goes back to that moment after `later`.
+fn restore_the_first_seconds_after_a_failover(shop: &Repository<'_>, later: impl FnOnce()) {
+    wait_for_output(shop, "flynn pg psql -- -qAtc 'CREATE TEMP TABLE probe ()' -c 'SELECT 1' 2>&1", "1");
+    write_numbers(shop, 106, 110);
+    let time = note_time(shop);
+    psql(shop, "shop", "DELETE FROM orders");
+    later();
+
+    shop.run(&format!("flynn resource restore --at {time} --as BEFORE; flynn resource info postgres >info"));
+    assert_eq!(shop.run("grep -c Restorable info"), "1\n", "the archive has a gap");
+    shop.run("flynn resource promote BEFORE");
 }
 
 /// `earlier` happens before the last backup, and writes the numbers up to 110.
@@ -134,21 +158,21 @@ fn lose_and_restore(earlier: fn(&Platform, &Repository<'_>, &Store)) {
     platform.cluster.down().unwrap();
 }
 
-fn failovers_spoil_one_backup_and_leave_a_gap(platform: &Platform, shop: &Repository<'_>, store: &Store) {
+fn failovers_spoil_one_backup_but_leave_no_gap(platform: &Platform, shop: &Repository<'_>, store: &Store) {
     wait_for_ranges(shop, "postgres", 1);
+    write_numbers(shop, 101, 105);
     let output = store.back_up_with(shop, |_| {
         for server in ["flynn-postgres-17", "postgres"] {
-            wait_until(CHANGE_TIMEOUT, server, || platform.check_instance(server)).unwrap();
-            let primary = platform.instance(server).unwrap().primary.unwrap();
-            shop.run(&format!("flynn-host stop {}", primary.meta["FLYNN_JOB_ID"]));
+            stop_primary(platform, shop, server);
         }
         wait_for_output(shop, "sleep 1; flynn-host status | grep -o 'backup is not good'", "backup is not good");
     });
     assert_contains(&output, &["is not good (unproven)", "a failover"]);
 
-    wait_for_ranges(shop, "postgres", 2);
-    write_numbers(shop, 101, 110);
-    shop.run(&format!("flynn resource restore --at {} --replace", note_time(shop)));
+    restore_the_first_seconds_after_a_failover(shop, || {
+        stop_primary(platform, shop, "flynn-postgres-17");
+        wait_until(CHANGE_TIMEOUT, "the second failover", || platform.check_instance("flynn-postgres-17")).unwrap();
+    });
 }
 
 mod slow {
@@ -156,6 +180,6 @@ mod slow {
 
     #[test]
     fn a_cluster_comes_back_after_failovers_and_a_restore_to_a_time() {
-        lose_and_restore(failovers_spoil_one_backup_and_leave_a_gap);
+        lose_and_restore(failovers_spoil_one_backup_but_leave_no_gap);
     }
 }
