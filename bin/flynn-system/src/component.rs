@@ -12,6 +12,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+/// An unoptimised build copies large futures on the stack, and the controller's deepest calls come close to the default of 2 MiB.
+/// Only the pages that are used take memory.
+const STACK_BYTES: usize = 8 << 20;
+
 /// The context of a running component.
 #[derive(Clone, Debug)]
 pub(crate) struct Component {
@@ -25,7 +29,7 @@ pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
     start: impl FnOnce(Component) -> F,
 ) -> anyhow::Result<()> {
     flynn_telemetry::init(LogConfig::from_vars(name, var)?).context("set up the log")?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
     let result = runtime.block_on(async {
         let shutdown = CancellationToken::new();
         let signals = Signals::new()?;

@@ -98,7 +98,7 @@ impl<'a> Prover<'a> {
             };
         };
 
-        let (tenant, engine, password) = match self.empty_tenant(saved).await {
+        let (tenant, engine, password) = match Box::pin(self.empty_tenant(saved)).await {
             Ok(prepared) => prepared,
             Err(err) => return Verdict::Untested(err.message()),
         };
@@ -121,7 +121,7 @@ impl<'a> Prover<'a> {
         if let Some(reason) = self.broken_engines.get(engine.provider) {
             return Err(failure(reason));
         }
-        let resource = match self.scratch_for(engine).await {
+        let resource = match Box::pin(self.scratch_for(engine)).await {
             Ok(resource) => resource,
             Err(err) => return Err(failure(&*self.broken_engines.entry(engine.provider).or_insert(err.message()))),
         };

@@ -86,7 +86,7 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
         // A lost cluster can come back from here on, however long the other proofs take.
         platform = run.place.mark_good(id).await.and(platform);
     }
-    run.prove_items(written.into_iter().flatten().collect()).await?;
+    run.prove_items(written.into_iter().flatten().collect()).boxed().await?;
 
     platform?;
     *outcome = BackupState::Good;
@@ -191,7 +191,7 @@ impl Run<'_> {
         let mut prover = Prover::new(self.api, databases);
 
         for Written { item, .. } in written {
-            let verdict = match tokio::time::timeout(PROOF_TIMEOUT, self.prove_item(&mut prover, item)).await {
+            let verdict = match tokio::time::timeout(PROOF_TIMEOUT, self.prove_item(&mut prover, item).boxed()).await {
                 Ok(verdict) => verdict,
                 Err(_) => {
                     prover.remove_scratch().await?;

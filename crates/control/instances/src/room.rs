@@ -11,21 +11,18 @@ use flynn_store::{self as store, Error, HasUuid as _, Result};
 use flynn_types::controller::JobState;
 use flynn_types::engine::InstanceName;
 use flynn_types::error::ApiError;
+use futures_util::future::BoxFuture;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// More than a load writes between two polls. A small disk keeps a twentieth instead.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// Runs a load, unless a host of the instance has used up its reserve, or until one has.
-pub(crate) async fn guard(
-    api: &ApiState,
-    instance: InstanceName,
-    load: impl Future<Output = Result<()>>,
-) -> Result<()> {
-    check(api, instance).await?;
+pub(crate) async fn guard(api: &ApiState, instance: InstanceName, load: BoxFuture<'_, Result<()>>) -> Result<()> {
+    Box::pin(check(api, instance)).await?;
     tokio::select! {
         loaded = load => loaded,
-        err = wait_until_used_up(api, instance) => Err(err),
+        err = Box::pin(wait_until_used_up(api, instance)) => Err(err),
     }
 }
 

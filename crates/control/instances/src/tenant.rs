@@ -111,7 +111,7 @@ pub async fn create_as(
         let Some(dump) = dump else { return Ok(()) };
 
         let (dump, limits) = dump.await?;
-        room::guard(api, id.instance, load(&tenant, id.instance.engine, &password, dump)).await?;
+        room::guard(api, id.instance, Box::pin(load(&tenant, id.instance.engine, &password, dump))).await?;
         tenant.set_limits(&limits).await.map(drop).map_err(request_error)
     };
     let created = tokio::select! {
@@ -181,7 +181,7 @@ pub(crate) async fn restore(
     let interim = if engine.can_share { random_name() } else { password.clone() };
     tenant.remove().await.map_err(request_error)?;
     tenant.ensure(&interim).await.map_err(request_error)?;
-    room::guard(api, id.instance, load(&tenant, engine, &interim, dump.boxed())).await?;
+    room::guard(api, id.instance, Box::pin(load(&tenant, engine, &interim, dump.boxed()))).await?;
     tenant.ensure(password).await.map_err(request_error)?;
     tenant.set_limits(&DatabaseLimits::default()).await.map_err(request_error)?;
 
