@@ -248,6 +248,7 @@ async function backUp({ admin }: Story) {
   await admin.button("Restore postgres").click();
   await admin.check("restore-database", admin.dialog.getByRole("combobox"));
   await admin.dialog.getByRole("checkbox", { name: /Switch the app/ }).check();
+  await admin.dialog.getByText("Show the flynn command").click();
   await admin.waitFor(admin.dialog.getByText(/--replace/));
   await admin.submit();
   await admin.button("Done").click();

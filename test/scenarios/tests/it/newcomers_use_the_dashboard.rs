@@ -1,13 +1,13 @@
 //! Drives a real browser through a newcomer's first hour. `dashboard/e2e` has the steps.
 
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{Platform, User};
+use flynn_scenarios::{DatabaseApp, Platform, User};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/first-hour");
 
 #[test]
 fn a_newcomer_deploys_breaks_and_mends_an_app_in_the_browser() {
-    let platform = Platform::hosts(ClusterOptions::with_empty_disk()).unwrap();
+    let platform = Platform::hosts_with_engines(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES).unwrap();
     let printed = platform.bootstrap().unwrap();
     let link = printed.lines().find(|line| line.contains("/invitation#")).expect(&printed);
 

@@ -62,7 +62,8 @@ fn the_right_people_learn_of_it(shell: &Repository<'_>) {
     assert_contains(&shell.run("flynn notification problems"), &["no-backup", "of blog is not good"]);
 
     // The reason quotes a row.
-    let viewer = "export FLYNN_TOKEN=$(flynn token create --actions read viewer 2>&-); flynn -a blog backup copies";
+    let viewer = "token=$(flynn -a blog token create --actions read viewer 2>/dev/null)
+        FLYNN_TOKEN=$token flynn -a blog backup copies";
     let copies = shell.run(viewer);
     assert!(copies.contains("is not good: it does not restore") && !copies.contains("odd"), "{copies}");
 }
