@@ -12,6 +12,7 @@ use flynn_destination::{Bucket, streams};
 use flynn_instances::request_error;
 use flynn_store::{Error, Result};
 use flynn_types::backup::Destination;
+use flynn_types::engine::{Engine, InstanceName};
 use futures_util::StreamExt as _;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -84,11 +85,12 @@ impl Archiver<'_> {
         let mark = primary.mark_log().await.map_err(request_error)?;
         let last = archived_log::newest(&mut *self.api.sql().await?, instance, false).await?;
         let mut last = last.filter(|last| (mark.oldest..=mark.position).contains(&last.position));
-        if let Some(Archived { origin, position, .. }) = &last
-            && *origin != mark.origin
-            && !primary.continues_log(origin, *position).await.map_err(request_error)?
-        {
-            last = None;
+        if let Some(former) = last.as_ref().filter(|last| last.origin != mark.origin) {
+            if primary.continues_log(&former.origin, former.position).await.map_err(request_error)? {
+                self.drop_base_after(former).await?;
+            } else {
+                last = None;
+            }
         }
 
         let (series, start) = match last {
@@ -111,12 +113,26 @@ impl Archiver<'_> {
         let log = primary.read_log(start, piece.position).await.map_err(request_error)?;
         self.bucket.write(&piece.object_name(), streams::compress(streams::from_body(log.bytes)), 0).await?;
 
-        // PostgreSQL overwrites the files that it has dropped, even those that are being read.
-        if primary.mark_log().await.is_ok_and(|later| later.oldest > start) {
-            self.bucket.delete(&piece.object_name()).await?;
-            return Err(failure("the server writes its log faster than the destination takes it"));
-        }
-        self.record(&piece).await
+        // PostgreSQL overwrites the files that it has dropped, even those that are being read. The next primary has the piece too.
+        let is_mariadb = InstanceName::parse(instance).is_some_and(|name| *name.engine == Engine::MARIADB);
+        let doubt = match primary.mark_log().await {
+            Ok(later) if later.oldest > start => {
+                failure("the server writes its log faster than the destination takes it")
+            }
+            Err(err) if !is_mariadb => request_error(err),
+            _ => return self.record(&piece).await,
+        };
+        self.bucket.delete(&piece.object_name()).await?;
+        Err(doubt)
+    }
+
+    /// A base copy that is newer than a former primary's last piece may have commits that a recovery has lost.
+    async fn drop_base_after(&self, last: &Archived) -> Result<()> {
+        let base = archived_log::newest(&mut *self.api.sql().await?, &last.instance, true).await?;
+        let Some(base) = base.filter(|base| base.series == last.series && base.at > last.at) else { return Ok(()) };
+
+        archived_log::delete(&mut *self.api.sql().await?, base.id).await?;
+        Ok(self.bucket.delete(&base.object_name()).await?)
     }
 
     /// Fails if the object has gone to a former destination.

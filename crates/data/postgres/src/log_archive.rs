@@ -2,21 +2,24 @@
 //!
 //! The server keeps `wal_keep_size` of it for its standbys anyway. An archive that falls further behind starts again.
 //!
-//! A mark lies before a commit that the sync has acknowledged. Every peer that can take over has the log up to there, so the
+//! A mark is a position up to which the sync has the log on its disk. Every peer that can take over has that part too, so the
 //! archive continues on that peer's timeline.
 
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_sirenia::log_archive::ArchivedLog;
 use flynn_types::backup::LogMark;
 use flynn_types::error::ApiError;
 use tokio::process::Command;
+use tokio::time::Instant;
 
 use crate::database::Postgres;
 use crate::dump_header::SETTINGS;
+use crate::lsn::Lsn;
 use crate::sql::Sql;
 use crate::tenants::{query_error, unavailable};
 use crate::timelines::{SEGMENT_BYTES, Timelines};
@@ -25,13 +28,30 @@ const TIMELINE: &str =
     "SELECT system_identifier::text, left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()";
 /// Commits a transaction, because a recovery can only stop at a commit that is later than its target.
 const MARK: &str = "SELECT now() FROM pg_logical_emit_message(true, 'flynn', '')";
-/// Returns once the sync has everything that was written before.
-const WAIT_FOR_SYNC: &str =
-    "SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'flynn', '')";
+/// A sync normally has a commit within milliseconds. The controller asks again in its next round.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the script for [`flynn_sirenia::log_archive::replay`].
 pub fn replay_script() -> String {
     include_str!("replay.sh").replace("SETTINGS_QUERY", &SETTINGS.replace("$1", ":'user'").replace("$2", ":'database'"))
+}
+
+/// Polls, because a commit that waits for a lost sync has no timeout, and outlives its connection.
+async fn wait_for_sync(sql: &mut Sql, position: Lsn) -> Result<(), ApiError> {
+    let query = format!(
+        "SELECT current_setting('synchronous_standby_names') = ''
+           OR EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync' AND flush_lsn >= '{position}')"
+    );
+
+    let deadline = Instant::now() + SYNC_TIMEOUT;
+    while !sql.query_bool(&query).await.map_err(unavailable)? {
+        if Instant::now() > deadline {
+            return Err(ApiError::conflict("the synchronous standby lacks the end of the log"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 impl Postgres {
@@ -62,7 +82,7 @@ impl ArchivedLog for Postgres {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
         let time = sqlx::query_scalar(MARK).fetch_one(sql.connection()).await.map_err(query_error)?;
         let position = sql.end().await.map_err(unavailable)?.0;
-        sql.execute(WAIT_FOR_SYNC).await.map_err(unavailable)?;
+        wait_for_sync(&mut sql, Lsn(position)).await?;
 
         let origin = self.timelines(&mut sql).await?.0.origin();
         let oldest = sql.oldest_wal().await.map_err(unavailable)?.0;
