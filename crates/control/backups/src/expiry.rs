@@ -9,6 +9,7 @@ use flynn_types::backup::{BackupCopy, CopyState};
 use tracing::warn;
 
 use crate::copies::{self, StoredCopy};
+use crate::items::Listing;
 use crate::location::NO_ROOM;
 use crate::queries;
 use crate::retention::{self, History};
@@ -21,8 +22,9 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     for copy in &all {
         by_item.entry(&copy.summary.item).or_default().push(copy);
     }
-    // An item without any file of its own is in the platform's server, or was deleted before an update.
-    by_item.retain(|_, copies| copies.iter().any(|copy| copy.owns_its_file()));
+    // Any other item is in the platform's server, or was deleted before it got a file of its own.
+    let present: BTreeSet<_> = Listing::read(api).await?.items.into_iter().map(|item| item.listed.id).collect();
+    by_item.retain(|item, copies| present.contains(*item) || copies.iter().any(|copy| copy.owns_its_file()));
     let histories = by_item.iter().map(|(item, copies)| (*item, history(copies))).collect();
     let expired = retention::expired(&histories, &settings, Utc::now());
 

@@ -27,7 +27,7 @@ pub(crate) async fn guard(api: &ApiState, instance: InstanceName, load: BoxFutur
 }
 
 /// Fails if a host of the instance has used up its reserve. A host that cannot be asked does not count.
-async fn check(api: &ApiState, instance: InstanceName) -> Result<()> {
+pub(crate) async fn check(api: &ApiState, instance: InstanceName) -> Result<()> {
     let Ok(Some((host, space))) = find_full_host(api, instance).await else { return Ok(()) };
 
     let text = format!(

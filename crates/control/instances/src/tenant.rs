@@ -177,6 +177,8 @@ pub(crate) async fn restore(
         resource.env.get(engine.password_variable).ok_or_else(|| invalid("", "the resource has no password"))?;
     let tenant = server::ensure(api, id.instance, options, password).await?.tenant(&id.user, &id.database);
 
+    Box::pin(room::check(api, id.instance)).await?;
+
     // Until the data is complete, another password keeps the app from using half of it.
     let interim = if engine.can_share { random_name() } else { password.clone() };
     tenant.remove().await.map_err(request_error)?;
