@@ -69,7 +69,7 @@ pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Res
     match members.difference(&expected).next() {
         Some(name) if name == ITEMS => Err(io::Error::other(
             "this file has only the platform: get the whole backup with `flynn backup download`, \
-             or give the URL of its destination to `flynn-host bootstrap --from-backup`",
+             or bootstrap from the URL of its destination",
         )),
         Some(name) => Err(io::Error::other(format!("only a newer version can restore the backup's {name}"))),
         None => Ok(()),

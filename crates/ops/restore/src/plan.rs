@@ -129,7 +129,7 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
     names
 }
 
-/// Both the original and a restored app may exist, after `flynn undelete --as`. The name then decides.
+/// Both the original and a restored app may exist, after an undelete under another name. The name then decides.
 fn find_by_id<'a>(saved: &SavedApp, live: &'a LiveCluster, ids: &Ids) -> Option<&'a LiveApp> {
     let candidates = ids.of_app(&saved.app.id);
     let found = candidates.iter().filter_map(|id| live.app(id)).filter(|it| !it.app.is_system());
