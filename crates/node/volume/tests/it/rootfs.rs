@@ -13,6 +13,13 @@ async fn layer(dir: &Dir, manager: &VolumeManager, files: &[(&str, &[u8])]) -> L
     manager.layer(&file_layer(dir, files), no_source()).await.unwrap()
 }
 
+/// Leaves out the file of the template, which a new manager makes in the background.
+fn scratch_of_jobs(dir: &Dir) -> Vec<String> {
+    let mut names = names(&dir.join("volumes/scratch"));
+    names.retain(|name| !name.starts_with("template-"));
+    names
+}
+
 #[tokio::test]
 async fn a_job_reads_and_writes_on_a_disk_with_sectors_of_4096_bytes() {
     let dir = Dir::on_disk_with_sectors(4096);
@@ -57,7 +64,7 @@ async fn later_layers_hide_earlier_ones_and_the_job_writes_on_top() {
     manager.release_rootfs(&id).await.unwrap();
     manager.release_rootfs(&id).await.unwrap();
     assert!(manager.get(id.as_str()).is_none() && manager.existing_rootfs(&id).is_none());
-    assert_eq!(names(&dir.join("volumes/scratch")), ["mnt"]);
+    assert_eq!(scratch_of_jobs(&dir), ["mnt"]);
     assert!(names(&dir.join("volumes/scratch/mnt")).is_empty());
     drop(layers);
     manager.unmount_idle().await.unwrap();
@@ -191,7 +198,7 @@ async fn a_failed_creation_is_reported_and_leaves_nothing() {
     ] {
         let err = manager.rootfs(&id, layers, size, dir.join(target)).await.unwrap_err().to_string();
         assert!(err.starts_with(expected), "{name}: {err}");
-        assert_eq!(names(&dir.join("volumes/scratch")), ["mnt"], "{name}");
+        assert_eq!(scratch_of_jobs(&dir), ["mnt"], "{name}");
     }
     assert_eq!(dir.mounts().len(), 1, "only the layer is mounted");
     let many: Vec<_> = std::iter::repeat_n(&one[0], 501).cloned().collect();
@@ -278,7 +285,7 @@ async fn a_busy_root_file_system_is_freed_after_its_last_user() {
     let rootfs = manager.rootfs(&job("j"), &layers, 16 * MIB, dir.join("root")).await.unwrap();
     let open = File::open(rootfs.path.join("a")).unwrap();
     manager.release_rootfs(&job("j")).await.unwrap();
-    assert!(!rootfs.path.exists() && names(&dir.join("volumes/scratch")) == ["mnt"]);
+    assert!(!rootfs.path.exists() && scratch_of_jobs(&dir) == ["mnt"]);
     // It can have a new one at once.
     manager.rootfs(&job("j"), &layers, 16 * MIB, dir.join("root")).await.unwrap();
     manager.release_rootfs(&job("j")).await.unwrap();
