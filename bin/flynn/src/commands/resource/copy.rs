@@ -3,9 +3,10 @@
 use flynn_controller_client::Client;
 use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::ResourceOptions;
-use flynn_types::operation::former_name;
+use flynn_types::operation::{Operation, RESULT_RESOURCE, former_name};
 
 use super::{add, explain, find_anywhere, label, provision};
+use crate::commands::operation::check_succeeded;
 use crate::failure::Failure;
 use crate::{deploy, output};
 
@@ -27,6 +28,15 @@ pub(super) fn refuse_shared(old: &ResourceAttachment) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Fails unless a move or a restore has succeeded, and then describes the app's new resource.
+pub(super) async fn report_result(controller: &Client, ended: &Operation) -> Result<(), Failure> {
+    check_succeeded(ended)?;
+    match ended.result.get(RESULT_RESOURCE) {
+        Some(new) => explain(controller, &ended.app, new).await,
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn copy_and_switch(

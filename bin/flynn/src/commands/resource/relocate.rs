@@ -3,11 +3,11 @@
 use flynn_controller_client::Client;
 use flynn_types::controller::{Processes, ResourceAttachment, Tags};
 use flynn_types::engine::ResourceOptions;
-use flynn_types::operation::{MoveTarget, RESULT_RESOURCE};
+use flynn_types::operation::MoveTarget;
 
-use super::copy::{copy_and_switch, refuse_shared};
-use super::{explain, find};
-use crate::commands::operation::{Follower, check_succeeded};
+use super::copy::{copy_and_switch, refuse_shared, report_result};
+use super::find;
+use crate::commands::operation::Follower;
 use crate::commands::scale::{self, ScaleReporter};
 use crate::failure::Failure;
 use crate::output;
@@ -43,11 +43,7 @@ pub(super) async fn run(
     }
 
     let ended = follower.wait().await?;
-    check_succeeded(&ended)?;
-    match ended.result.get(RESULT_RESOURCE) {
-        Some(new) => explain(controller, &ended.app, new).await,
-        None => Ok(()),
-    }
+    report_result(controller, &ended).await
 }
 
 /// Does the steps from here, for a cluster without operations. Stops the app's jobs first, because the copy would lack what

@@ -4,11 +4,11 @@ use flynn_controller_client::Client;
 use flynn_types::backup::{CopyState, LATEST};
 use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::{ResourceOptions, TenantId};
-use flynn_types::operation::{MoveTarget, Operation, RESULT_RESOURCE, RestorePoint};
+use flynn_types::operation::{MoveTarget, Operation, RestorePoint};
 
-use super::copy::{copy_and_switch, refuse_shared};
-use super::{add, attachments, explain, find};
-use crate::commands::operation::{Follower, check_succeeded};
+use super::copy::{copy_and_switch, refuse_shared, report_result};
+use super::{add, attachments, find};
+use crate::commands::operation::Follower;
 use crate::failure::Failure;
 use crate::usage::Arguments;
 use crate::{output, times};
@@ -79,11 +79,7 @@ async fn follow(controller: &Client, operation: Operation) -> Result<(), Failure
     }
 
     let ended = Follower::new(controller, operation, has_terminal).wait().await?;
-    check_succeeded(&ended)?;
-    match ended.result.get(RESULT_RESOURCE) {
-        Some(new) => explain(controller, &ended.app, new).await,
-        None => Ok(()),
-    }
+    report_result(controller, &ended).await
 }
 
 async fn options_of_copy(
