@@ -214,7 +214,7 @@ impl<'a> Database<'a> {
     }
 }
 
-/// Gives a job a volume for its temporary files, which are as large as a dump.
+/// Adds a volume for the job's temporary files, which are as large as a dump.
 fn with_scratch_volume(mut job: NewJob) -> NewJob {
     job.data = true;
     job.env.insert("TMPDIR".to_owned(), "/data".to_owned());

@@ -173,7 +173,7 @@ pub(crate) async fn set_state(sql: &mut PgConnection, name: FileName<'_>, state:
     Ok(())
 }
 
-/// Gives every copy without a result this error. Those that are complete stay usable.
+/// Records this error for every copy that has no result yet. Complete copies stay usable.
 pub(crate) async fn end_unfinished(sql: &mut PgConnection, error: &str) -> Result<()> {
     let update = sqlx::query(
         "UPDATE backup_copies SET error = $1, state = CASE state WHEN 'writing' THEN 'failed' ELSE state END

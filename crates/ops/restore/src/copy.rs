@@ -1,5 +1,5 @@
-//! Gives an app other names: those of a copy that shares no service or domain with the original, or those that its services
-//! have in this cluster.
+//! Renames a saved app and its services. A copy gets names that share no service or domain with the original, and a replaced
+//! app keeps the names that its services have in this cluster.
 
 use flynn_types::controller::{App, Release, app_meta, check_app_name};
 

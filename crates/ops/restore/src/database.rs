@@ -193,7 +193,7 @@ impl<'a> Databases<'a> {
         self.exists(&self.credentials(resource)?.old_name()).await
     }
 
-    /// Gives the data that a switch of `resource` has replaced to the role and the name of `kept`.
+    /// Transfers the data that a switch of `resource` has replaced to the role and the database name of `kept`.
     pub(crate) async fn hand_over_replaced(&self, resource: &Resource, kept: &Resource) -> Result<()> {
         let (live, kept) = (self.credentials(resource)?, self.credentials(kept)?);
         let old = live.old_name();

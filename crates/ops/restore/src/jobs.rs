@@ -101,7 +101,7 @@ impl Snapshot {
         }
     }
 
-    /// Gives the stopped app its resources, release, volumes, mounts and routes back. New volumes stay if jobs may have
+    /// Restores the stopped app's previous resources, release, volumes, mounts and routes. New volumes stay if jobs may have
     /// written to them.
     pub(crate) async fn put_back(&self, client: &Client, may_have_writes: bool) -> Result<(), ClientError> {
         let id = &self.app.id;

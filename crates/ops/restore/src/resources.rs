@@ -158,7 +158,7 @@ impl<'a> Resources<'a> {
         Ok(())
     }
 
-    /// Gives each successor the name and the role that its database had. Returns the names of the resources that have made way.
+    /// Attaches each successor with its database's saved name and role. Returns the new names of the replaced resources.
     pub(crate) async fn attach(
         &self,
         app: &AppPlan<'_>,
@@ -305,7 +305,7 @@ pub(crate) fn redirections(app: &AppPlan<'_>, successors: &[Successor<'_>]) -> V
     redirections
 }
 
-/// Gives a resource exactly this name and this role.
+/// Attaches a resource with exactly this name and this role.
 pub(crate) async fn assign(client: &Client, app_id: &str, desired: &ResourceAttachment) -> Result<(), ClientError> {
     let attachments = client.attachments(app_id).await?.unwrap_or_default();
     if let Some(present) = attachments.iter().find(|it| it.resource.id == desired.resource.id) {

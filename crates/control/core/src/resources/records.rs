@@ -111,7 +111,7 @@ pub async fn record_copy(
     save(change, Uuid::new_v4(), &provider, &copy, &[], "").await
 }
 
-/// Gives a recorded copy the name and the role of the original. The caller holds the app's lock.
+/// Attaches a recorded copy with the original's name and role. The caller holds the app's lock.
 ///
 /// Returns the name under which the original stays attached.
 pub async fn replace(change: &mut Change, app: &App, old: &ResourceAttachment, copy_id: &str) -> Result<String> {
@@ -131,7 +131,7 @@ pub async fn replace(change: &mut Change, app: &App, old: &ResourceAttachment, c
     Ok(former_name)
 }
 
-/// Gives attached resources exactly these names and roles, one after the other. The caller holds the app's lock.
+/// Sets the names and roles of attached resources, in this order. The caller holds the app's lock.
 pub async fn set_attachments(change: &mut Change, app: &App, attachments: &[ResourceAttachment]) -> Result<()> {
     for attachment in attachments {
         store::attachment::save(change.sql(), app.uuid()?, attachment).await?;
