@@ -5,26 +5,43 @@
 //! ```text
 //! backups/ID.tar.age       the platform, and the list of the other items
 //! backups/ID.good          all items were tried, and the platform has passed its proof
+//! interim/ID.tar.age       the platform between two backups, with an id such as `TIME-interim-WRITER`
+//! interim/ID.good          the items that were new have a copy, and the platform has passed its proof
 //! items/ITEM/ID.tar.age    the copy of a database or a volume, by the id of its resource or volume
 //! items/ITEM/ID.unproven   that copy has failed its proof, or is not exact
+//! items/ITEM/restic/ID/    the repository with the files of a large volume, which the backup ID has begun
 //! ```
 
 use std::collections::BTreeSet;
+
+use chrono::{DateTime, Utc};
+use flynn_types::id::is_path_safe;
 
 use crate::copies::Candidate;
 
 pub(crate) const FOLDER: &str = "backups";
 pub(crate) const ITEMS_FOLDER: &str = "items";
+pub(crate) const INTERIM_FOLDER: &str = "interim";
 const GOOD_SUFFIX: &str = ".good";
 const ARCHIVE_SUFFIX: &str = ".tar.age";
+pub(crate) const TIME_FORMAT: &str = "%F_%H%M%S";
+
+pub fn interim_id(time: DateTime<Utc>, writer: &str) -> String {
+    format!("{}-interim-{writer}", time.format(TIME_FORMAT))
+}
+
+/// Interim copies have a folder of their own, so that no release takes one for a backup.
+fn folder_of(id: &str) -> &'static str {
+    if id.contains("-interim-") { INTERIM_FOLDER } else { FOLDER }
+}
 
 pub fn archive(id: &str) -> String {
-    format!("{FOLDER}/{id}{ARCHIVE_SUFFIX}")
+    format!("{}/{id}{ARCHIVE_SUFFIX}", folder_of(id))
 }
 
 /// This object exists once the backup has passed its proof.
 pub fn proof(id: &str) -> String {
-    format!("{FOLDER}/{id}{GOOD_SUFFIX}")
+    format!("{}/{id}{GOOD_SUFFIX}", folder_of(id))
 }
 
 pub fn copy(id: &str, item: &str) -> String {
@@ -33,6 +50,16 @@ pub fn copy(id: &str, item: &str) -> String {
 
 pub fn unproven_mark(id: &str, item: &str) -> String {
     format!("{ITEMS_FOLDER}/{item}/{id}.unproven")
+}
+
+/// Returns the folder of the repository that the backup `id` begins for a large volume.
+pub fn repository(id: &str, item: &str) -> String {
+    format!("{ITEMS_FOLDER}/{item}/restic/{id}")
+}
+
+pub(crate) fn is_repository(folder: &str) -> bool {
+    let parts: Vec<_> = folder.split('/').collect();
+    matches!(parts[..], [ITEMS_FOLDER, item, "restic", id] if is_path_safe(item) && is_path_safe(id))
 }
 
 /// Returns the id under which a host keeps the copy of an item. Hosts have no folders for items.
@@ -44,7 +71,7 @@ fn id_of(name: &str) -> Option<&str> {
     name.rsplit('/').next()?.strip_suffix(ARCHIVE_SUFFIX)
 }
 
-fn writer_of(id: &str) -> &str {
+pub fn writer_of(id: &str) -> &str {
     id.rsplit('-').next().unwrap_or_default()
 }
 

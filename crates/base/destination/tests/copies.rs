@@ -3,17 +3,21 @@
 use std::io::Read as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use chrono::{DateTime, SubsecRound as _, TimeDelta, Utc};
 use flynn_archive::Key;
 use flynn_backup::BackupFile;
 use flynn_backup::cluster::APPS;
 use flynn_backup::complete::{CONTENTS, ITEMS, ListedItem, PLATFORM};
 use flynn_destination::copies::ItemData;
+use flynn_destination::log_index::Summary;
 use flynn_destination::streams::{self, Chunks};
 use flynn_destination::{ArchiveWriter, Bucket, host_folder, names};
 use flynn_test_buckets::{Bucket as TestBucket, CloudProvider};
 use flynn_types::backup::{Contents, Destination, SavedVolume};
 use futures_util::TryStreamExt as _;
+use serde_json::{Value, json};
 
 fn open(store: &TestBucket, key: String) -> Bucket {
     let var = |name: &str| match name {
@@ -86,9 +90,80 @@ async fn each_item_comes_back_from_its_own_newest_usable_copy() {
     assert!(left_out.contains(&"a good copy of unproven, so an unproven copy is used".to_owned()), "{left_out:?}");
 
     bucket.delete(&names::archive("2-real")).await.unwrap();
-    assert_eq!(bucket.last_good_backup().await.unwrap(), "1-real");
+    assert_eq!(bucket.good_backups().await.unwrap(), ["1-real"]);
     assert!(!bucket.has_other_key().await.unwrap());
     assert!(open(&store, Key::generate()).has_other_key().await.unwrap());
+}
+
+/// Returns the start of the next second, once that has come.
+async fn next_second() -> DateTime<Utc> {
+    let next = Utc::now().trunc_subsecs(0) + TimeDelta::seconds(1);
+    tokio::time::sleep((next - Utc::now()).to_std().unwrap_or_default() + Duration::from_millis(20)).await;
+    next
+}
+
+#[tokio::test]
+async fn a_restore_to_a_time_takes_no_copy_that_a_long_backup_has_made_after_that_time() {
+    let store = TestBucket::create(CloudProvider::S3, "times");
+    let bucket = open(&store, Key::generate());
+    let [old, long, interim] = ["2001-a", "2002-a", "2003-interim-a"];
+    let save_platform = async |id: &str| {
+        bucket.write(&names::archive(id), platform(&["quick", "slow", "new"]), 0).await.unwrap();
+        bucket.write(&names::proof(id), streams::from_bytes(""), 0).await.unwrap();
+    };
+    let save = async |id: &str, item: &str| bucket.write(&names::copy(id, item), copy(item, id), 0).await.unwrap();
+
+    save_platform(long).await;
+    save(old, "slow").await;
+    save(long, "quick").await;
+    let time = Some(next_second().await);
+    save(long, "slow").await;
+    save(long, "new").await;
+    save_platform(interim).await;
+
+    assert_eq!(bucket.good_backups().await.unwrap(), [long], "an interim copy is no backup");
+    assert_eq!(bucket.platform_before("a", None).await.unwrap().unwrap().id, interim);
+    assert_eq!(bucket.platform_before("a", time).await.unwrap().unwrap().id, long);
+
+    let (archive, times) = bucket.whole_backup_before(long, time).await.unwrap();
+    assert_eq!(items_of(archive).await.0, ["quick 2002-a", "slow 2001-a", "new 2002-a"]);
+    let times = times.take();
+    assert!(times["slow"] < time && times["new"] >= time, "{times:?}");
+}
+
+#[tokio::test]
+async fn the_index_of_the_logs_has_the_newest_rows_up_to_a_missing_object() {
+    let store = TestBucket::create(CloudProvider::S3, "index");
+    let bucket = open(&store, Key::generate());
+    // The rows whose ids begin with "base" are base copies.
+    let write = async |generation: &str, number: usize, ids: &str| {
+        let mut lines = String::new();
+        for id in ids.split(' ') {
+            for instance in ["db", "other"] {
+                let row = json!({ "id": id, "instance": instance, "is_base": id.starts_with("base"), "at": number });
+                lines += &format!("{row}\n");
+            }
+        }
+        bucket.write_log_index(generation, number, &Summary::default(), streams::from_bytes(lines)).await.unwrap();
+    };
+    let read = async |writer: &str| {
+        let rows = bucket.log_rows(writer, "db").await.unwrap();
+        let rows = rows.iter().map(|row| serde_json::from_str::<Value>(row).unwrap());
+        rows.map(|row| format!("{}@{}", row["id"].as_str().unwrap(), row["at"])).collect::<Vec<_>>().join(" ")
+    };
+
+    for generation in ["1-real", "2-real", "0-rehearsal", "4-rehearsal", "5-rehearsal"] {
+        write(generation, 0, "unrelated").await;
+    }
+    write("3-real", 0, "base1 base2 one two").await;
+    write("3-real", 1, "base1 two three").await;
+    write("3-real", 3, "base1 five").await;
+    bucket.prune_log_index("rehearsal").await.unwrap();
+
+    assert_eq!(read("real").await, "base1@1 one@0 three@1 two@1");
+    assert_eq!(read("unknown").await, "");
+    assert!(bucket.read("log-index/0-rehearsal/0.gz.age").await.is_err());
+    assert!(bucket.read("log-index/1-real/0.gz.age").await.is_ok(), "a cluster deletes only its own index");
 }
 
 async fn store_on_host(backups: &Path, id: &str, archive: Chunks) {

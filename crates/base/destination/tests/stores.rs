@@ -47,7 +47,7 @@ async fn each_store_keeps_only_whole_objects_that_only_their_key_opens() {
         assert_eq!(refused.unwrap_err().to_string(), "it was encrypted with another key");
 
         bucket.write(&names::proof("2-a"), streams::from_bytes(""), 0).await.unwrap();
-        assert_eq!(bucket.last_good_backup().await.unwrap(), "2-a");
+        assert_eq!(bucket.good_backups().await.unwrap().pop().unwrap(), "2-a");
     }
 }
 
@@ -59,7 +59,7 @@ async fn the_good_backup_of_4c84dd0_is_found_and_verified_with_only_its_key() {
     let key = std::fs::read_to_string(samples.join("backup-key.txt")).unwrap();
     let bucket = open(&store, "s3://bars/production", key);
 
-    let id = bucket.last_good_backup().await.unwrap();
+    let id = bucket.good_backups().await.unwrap().pop().unwrap();
     let archive = read(&bucket, &names::archive(&id)).await.unwrap();
     let backup = BackupFile::receive(archive.as_slice(), None).unwrap();
 

@@ -2,6 +2,7 @@
 
 mod copies;
 mod legacy;
+mod log_replays;
 mod stored;
 mod volumes;
 
@@ -12,5 +13,6 @@ pub fn endpoints() -> Endpoints {
         .merge(legacy::endpoints())
         .merge(stored::endpoints())
         .merge(copies::endpoints())
+        .merge(log_replays::endpoints())
         .merge(volumes::endpoints())
 }

@@ -1,4 +1,4 @@
-//! Decides when a backup is due, and ends the backups that another controller has left unfinished.
+//! Decides when a backup or an interim copy is due, and ends the backups that another controller has left unfinished.
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_background::Outcome;
@@ -12,7 +12,7 @@ use tracing::info;
 use crate::exclusive::exclusively;
 use crate::queries::{self, Record};
 use crate::run::{make, set_state};
-use crate::{copies, expiry};
+use crate::{copies, expiry, interim};
 
 const INTERRUPTED: &str = "a failover or a restart of the controller interrupted it";
 /// A backup or a copy that is not good is tried once more, this long after its start.
@@ -34,7 +34,8 @@ pub(crate) fn next_time(settings: &BackupSettings, after: DateTime<Utc>) -> Resu
 
 pub(crate) async fn pass(api: ApiState) -> Result<Outcome> {
     let (records, is_due) = look(&api).await?;
-    if !is_due && records.iter().all(|record| record.backup.state.is_final()) {
+    let is_idle = !is_due && records.iter().all(|record| record.backup.state.is_final());
+    if is_idle && due_interim_copy(&api, &records).await?.is_none() {
         return Ok(Outcome::Done);
     }
     exclusively(&api, "backups", work(&api)).await
@@ -58,6 +59,20 @@ async fn look(api: &ApiState) -> Result<(Vec<Record>, bool)> {
     Ok((records, is_retry_due || next <= Utc::now()))
 }
 
+async fn interim_history(api: &ApiState, records: &[Record]) -> Result<Option<interim::History>> {
+    let sql = &mut *api.sql().await?;
+    let plan = queries::plan(sql).await?;
+    let backups: Vec<_> = records.iter().map(|record| record.backup.clone()).collect();
+    interim::History::read(sql, &plan, &backups).await
+}
+
+/// Returns the history if the platform has changes that should be saved now.
+async fn due_interim_copy(api: &ApiState, records: &[Record]) -> Result<Option<interim::History>> {
+    let Some(history) = interim_history(api, records).await? else { return Ok(None) };
+    let is_due = history.is_due(&mut *api.sql().await?, Utc::now()).await?;
+    Ok(is_due.then_some(history))
+}
+
 async fn work(api: &ApiState) -> Result<()> {
     loop {
         // We hold the lock, so nobody works on these any more.
@@ -72,11 +87,18 @@ async fn work(api: &ApiState) -> Result<()> {
         }
         copies::end_unfinished(&mut *api.sql().await?, INTERRUPTED).await?;
         expiry::delete_expired(api).await?;
+        if let Some(history) = interim_history(api, &records).await? {
+            history.delete_expired(api).await?;
+        }
 
-        let record = match records.into_iter().find(|record| record.backup.state == BackupState::Waiting) {
-            Some(waiting) => waiting,
+        let record = match records.iter().find(|record| record.backup.state == BackupState::Waiting) {
+            Some(waiting) => waiting.clone(),
             None if is_due => queries::request(&mut *api.sql().await?, BackupOptions::default()).await?,
-            None => return Ok(()),
+            None => {
+                let Some(history) = due_interim_copy(api, &records).await? else { return Ok(()) };
+                Box::pin(history.make_copy(api)).await?;
+                continue;
+            }
         };
         let (id, mut state) = (&record.backup.id, BackupState::Failed);
         let error = Box::pin(make(api, &record, &mut state)).await.err().map(|err| err.message()).unwrap_or_default();

@@ -1,4 +1,5 @@
 # Replays the log onto a base copy up to $TARGET_TIME, and dumps $TENANT_DATABASE with its header.
+# $TENANTS names several as USER:DATABASE instead. Each dump then follows a line "dump LENGTH", or a line "failed REASON" replaces it.
 set -euo pipefail
 
 mkdir -m 700 server
@@ -38,7 +39,22 @@ until pg_isready --quiet; do
   sleep 0.2
 done
 
-psql --no-align --tuples-only --set=ON_ERROR_STOP=1 --set=user="$TENANT_USER" --set=database="$TENANT_DATABASE" <<'END'
+dump() {
+  psql --no-align --tuples-only --set=ON_ERROR_STOP=1 --set=user="$1" --set=database="$2" <<'END' || return
 SETTINGS_QUERY
 END
-pg_dump --format=custom --compress=1 --role=postgres "$TENANT_DATABASE"
+  pg_dump --format=custom --compress=1 --role=postgres "$2"
+}
+
+if [ -z "${TENANTS:-}" ]; then
+  dump "$TENANT_USER" "$TENANT_DATABASE"
+  exit
+fi
+for tenant in $TENANTS; do
+  if dump "${tenant%:*}" "${tenant#*:}" >tenant.dump 2>tenant.log; then
+    echo "dump $(stat --format=%s tenant.dump)"
+    cat tenant.dump
+  else
+    echo "failed the replayed server cannot dump it: $(tail --bytes=1000 tenant.log | tr -c '[:print:]' ' ')"
+  fi
+done

@@ -4,7 +4,7 @@
 use flynn_core::validation::STRATEGIES;
 use flynn_types::access::{Amounts, AppAccessChange, Invitation, Role, Token};
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, WithExternalAccount};
-use flynn_types::backup::BackupSettings;
+use flynn_types::backup::{BackupSettings, LogReplay};
 use flynn_types::controller::{
     App, DomainMigration, Formation, HistoryEntry, Job, NewJob, Provider, Release, Resource, ResourceReq,
     ScaleRequestEvent, Schedule, Sink, Volume, VolumeMount,
@@ -269,6 +269,10 @@ bodies! {
     BackupSettings: [], [
         ("destination", Kind::Object(&[("url", URL), ("env", TEXT_MAP), ("key", LONG)])), ("schedule", SHORT),
         ("time_zone", SHORT), ("keep_daily", U16), ("keep_weekly", U16), ("keep_monthly", U16),
+    ];
+    LogReplay: [], [
+        ("destination", Kind::Object(&[("url", URL), ("env", TEXT_MAP), ("key", LONG)])), ("writer", SHORT),
+        ("at", TIME), ("resources", NAMES),
     ];
     AccessRecords: [], [("rows", Kind::List(&Kind::Any))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];
