@@ -1,18 +1,14 @@
 //! `flynn-host bootstrap`.
 
-use std::fs::File;
-use std::io::Write as _;
-use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use chrono::{SubsecRound as _, Utc};
 use clap::Args;
-use flynn_bootstrap::{Format, Manifest, Options, Report, STANDARD_MANIFEST};
-use flynn_destination::streams::{self, Chunks};
-use flynn_destination::{Bucket, host_folder};
-use flynn_types::backup::Destination;
+use flynn_bootstrap::{BucketSource, Format, Manifest, Options, Report, RestoreTime, STANDARD_MANIFEST};
+use flynn_types::backup::{Destination, LATEST};
 
 use super::cluster::connect;
 use super::{Outcome, print};
@@ -52,7 +48,10 @@ pub(super) struct Bootstrap {
     /// Restore the cluster from this file of `flynn cluster backup`, or from the URL of its backups' destination
     #[arg(long, value_name = "FILE")]
     from_backup: Option<PathBuf>,
-    /// The backup to take from the destination [default: the last good one]
+    /// Go back to this time, such as 2030-06-30T14:05:00Z or '2 hours ago' [default: latest, the end of the archived logs]
+    #[arg(long, value_name = "TIME", requires = "from_backup", value_parser = parse_time)]
+    at: Option<RestoreTime>,
+    /// Restore exactly this backup of the destination; with --at, take the cluster that has made this backup
     #[arg(long, value_name = "ID", requires = "from_backup")]
     backup_id: Option<String>,
     /// File with the key of the destination, or of a backup that was made with --recipient
@@ -72,20 +71,23 @@ fn var(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
+fn parse_time(text: &str) -> Result<RestoreTime, String> {
+    if text == LATEST {
+        return Ok(RestoreTime::Latest);
+    }
+    Ok(RestoreTime::At(flynn_types::time::parse_past(text, Utc::now())?.trunc_subsecs(0)))
+}
+
 fn parse_email(text: &str) -> Result<String, &'static str> {
     let has_parts = text.split_once('@').is_some_and(|(name, domain)| !name.is_empty() && domain.contains('.'));
     if has_parts && !text.contains([' ', ',']) { Ok(text.to_owned()) } else { Err("it must look like you@example.com") }
 }
 
 impl Bootstrap {
-    pub(super) async fn run(mut self) -> Outcome {
+    pub(super) async fn run(self) -> Outcome {
         let min_hosts = self.min_hosts()?;
         let manifest = Manifest::parse(&self.manifest()?, &self.images)?;
-        let downloaded = self.download().await?;
-        if let Some(file) = &downloaded {
-            // The file has no name, so no interruption can leave its secrets behind.
-            (self.from_backup, self.identity) = (Some(format!("/proc/self/fd/{}", file.as_raw_fd()).into()), None);
-        }
+        let bucket = self.bucket()?;
 
         let peers: Vec<_> = self.peer_ips.iter().map(|ip| ip.trim()).filter(|ip| !ip.is_empty()).collect();
         let hosts = match peers.as_slice() {
@@ -109,8 +111,9 @@ impl Bootstrap {
             },
             steps: self.steps,
             state: self.state,
-            backup: self.from_backup,
+            backup: self.from_backup.filter(|_| bucket.is_none()),
             identity: self.identity,
+            bucket,
             show_secrets: self.show_secrets,
         };
         // The manifest reads the address as a variable. Only the option accepts the terms, so the real one is ignored.
@@ -119,35 +122,18 @@ impl Bootstrap {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Joins the files of a stored backup into one. Returns `None` if the backup is one file already.
-    async fn download(&self) -> anyhow::Result<Option<File>> {
-        let Some(archive) = self.stored_backup().await? else { return Ok(None) };
-
-        let folder = std::path::absolute(&self.state)?.with_file_name("");
-        std::fs::create_dir_all(&folder)?;
-        let mut file = tempfile::tempfile_in(folder)?;
-        let copying = streams::consume(archive, |archive| std::io::copy(archive, &mut file).map(|_| file));
-        Ok(Some(copying.await.context("read the backup")?))
-    }
-
-    async fn stored_backup(&self) -> anyhow::Result<Option<Chunks>> {
+    /// Returns `None` unless `--from-backup` is the URL of a destination.
+    fn bucket(&self) -> anyhow::Result<Option<BucketSource>> {
         let Some(url) = self.from_backup.as_deref().and_then(Path::to_str).filter(|text| text.contains("://")) else {
             anyhow::ensure!(self.backup_id.is_none(), "--backup-id needs the URL of a destination instead of a file");
-            let Some(path) = &self.from_backup else { return Ok(None) };
-            return host_folder::whole_backup(path).with_context(|| format!("read {}", path.display()));
+            anyhow::ensure!(self.at.is_none(), "--at needs the URL of a destination instead of a file");
+            return Ok(None);
         };
 
         let key_file = self.identity.as_ref().context("name the file with the destination's key by --identity")?;
         let key = std::fs::read(key_file).with_context(|| format!("read {}", key_file.display()))?;
-        let bucket = Bucket::open(&Destination::from_vars(url, flynn_text::decode(&key)?.to_string().into(), var))?;
-        let id = match &self.backup_id {
-            Some(id) => id.clone(),
-            None => bucket.last_good_backup().await.with_context(|| format!("look into {url}"))?,
-        };
-
-        let _ = writeln!(std::io::stderr(), "Downloading the backup {id}...");
-        let archive = bucket.whole_backup(&id, self.backup_id.is_some()).await;
-        Ok(Some(archive.with_context(|| format!("read the backup {id}"))?))
+        let destination = Destination::from_vars(url, flynn_text::decode(&key)?.to_string().into(), var);
+        Ok(Some(BucketSource { destination, backup_id: self.backup_id.clone(), time: self.at }))
     }
 
     fn min_hosts(&self) -> anyhow::Result<usize> {

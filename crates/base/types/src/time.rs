@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta, Utc};
 use schemars::schema::{Schema, SchemaObject};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,38 @@ impl From<DateTime<Utc>> for GoTime {
     fn from(time: DateTime<Utc>) -> Self {
         Self(Some(time))
     }
+}
+
+/// Reads a date, a time, or a distance from `now` such as `30d`, which `shift` adds or subtracts. The error is for people.
+pub fn parse_typed(
+    text: &str,
+    now: DateTime<Utc>,
+    shift: fn(DateTime<Utc>, TimeDelta) -> Option<DateTime<Utc>>,
+) -> Result<DateTime<Utc>, String> {
+    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400), ('y', 365 * 86_400)];
+    let relative = units.into_iter().find_map(|(unit, seconds)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        shift(now, TimeDelta::try_seconds(i64::from(count) * seconds)?)
+    });
+    let date = text.parse::<NaiveDate>().ok().map(|date| date.and_time(NaiveTime::MIN).and_utc());
+
+    let time = relative.or(date).or_else(|| text.parse().ok());
+    time.ok_or_else(|| {
+        format!(
+            "{text:?} is no time: use one such as 12h, 30d, 1y or 2030-06-30, or 2030-06-30T14:05:00Z with its zone"
+        )
+    })
+}
+
+/// Like [`parse_typed`] for a distance that lies in the past. Also reads `10 minutes ago`.
+pub fn parse_past(text: &str, now: DateTime<Utc>) -> Result<DateTime<Utc>, String> {
+    let text = match text.split_whitespace().collect::<Vec<_>>()[..] {
+        [count, unit, "ago"] if ["second", "minute", "min", "hour", "day"].contains(&unit.trim_end_matches('s')) => {
+            format!("{count}{unit:.1}")
+        }
+        _ => text.to_owned(),
+    };
+    parse_typed(&text, now, DateTime::checked_sub_signed)
 }
 
 impl fmt::Display for GoTime {

@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::options::Options;
 use crate::records::GeneratedSecret;
 use crate::report::Report;
+use crate::restore_plan::RestorePlan;
 use crate::state::State;
 use crate::step::Step;
 
@@ -29,6 +30,8 @@ pub(crate) struct Context<'a> {
     pub(crate) options: &'a Options,
     pub(crate) cluster: &'a InitialHosts,
     pub(crate) backup: Option<&'a BackupFile>,
+    /// `None` unless the backup comes from a bucket and goes to a time.
+    pub(crate) restore_plan: Option<&'a RestorePlan>,
     pub(crate) env: &'a EnvLookup,
     /// The id of the step that generated the controller's key.
     pub(crate) key_step: &'a str,

@@ -3,7 +3,8 @@
 //! A [`Manifest`] is a list of steps. [`bootstrap`] runs them in order and records them in a [`State`] file, where each
 //! step finds the work of earlier runs. Running it again completes an interrupted bootstrap and leaves a finished one
 //! unchanged. An `action` sees only its step's `context` and returns an outcome, which `run` records. The same steps
-//! restore a backup: `backup` supplies the old cluster's values.
+//! restore a backup: `backup` supplies the old cluster's values. From a bucket, `download` gets the copies that belong to a
+//! time, and `restore_plan` decides which databases replay their archived logs.
 //!
 //! **Invariant:** every secret, id and volume name is on disk before it is used.
 //! **Invariant:** secrets go to the state file, to releases and nowhere else, unless the caller asks to see them.
@@ -29,11 +30,13 @@ mod backup;
 mod cluster;
 mod components;
 mod context;
+mod download;
 mod error;
 mod manifest;
 mod options;
 mod records;
 mod report;
+mod restore_plan;
 mod run;
 mod state;
 mod step;
@@ -42,7 +45,7 @@ mod template;
 pub use add_command::add_command;
 pub use error::Error;
 pub use manifest::Manifest;
-pub use options::Options;
+pub use options::{BucketSource, Options, RestoreTime};
 pub use report::{Format, Report};
 pub use run::bootstrap;
 pub use state::State;

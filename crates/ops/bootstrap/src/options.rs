@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
+use flynn_types::backup::Destination;
 use flynn_types::secret::Secret;
 
 use crate::error::Error;
@@ -30,8 +32,26 @@ pub struct Options {
     pub backup: Option<PathBuf>,
     /// The file with the age key, if that backup is encrypted.
     pub identity: Option<PathBuf>,
+    /// The destination of a lost cluster's backups, to restore from instead of a file.
+    pub bucket: Option<BucketSource>,
     /// Prints the generated secrets.
     pub show_secrets: bool,
+}
+
+/// A destination, and the state in it that is to be restored.
+#[derive(Clone, Debug)]
+pub struct BucketSource {
+    pub destination: Destination,
+    /// Without a time, exactly this backup is restored. With a time, the id only chooses the cluster that has made it.
+    pub backup_id: Option<String>,
+    pub time: Option<RestoreTime>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreTime {
+    /// The end of each archived log.
+    Latest,
+    At(DateTime<Utc>),
 }
 
 impl Options {

@@ -6,16 +6,17 @@ use flynn_backup::BackupFile;
 use serde_json::Value;
 
 use crate::action::{Action, Outcome};
-use crate::backup;
 use crate::cluster::InitialHosts;
 use crate::context::{Context, EnvLookup, Recorder};
 use crate::error::{Error, Result, ResultExt as _, error_chain, failure};
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::report::Report;
+use crate::restore_plan::RestorePlan;
 use crate::state::State;
 use crate::step::Step;
 use crate::template::Renderer;
+use crate::{backup, download};
 
 /// A step with this action generates the controller's key if it sets `controller_key`.
 const KEY_ACTION: &str = "gen-random";
@@ -29,6 +30,7 @@ struct Runner {
     /// The id of the step that generated the controller's key.
     key_step: Option<String>,
     backup: Option<BackupFile>,
+    restore_plan: Option<RestorePlan>,
     var: Arc<EnvLookup>,
 }
 
@@ -43,8 +45,8 @@ pub async fn bootstrap(
     var: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
 ) -> Result<(), Error> {
     Options::check_min_hosts(options.min_hosts)?;
-    let backup = options.backup.as_deref().map(|path| backup::open(path, options.identity.as_deref())).transpose()?;
     let state = State::open(&options.state)?;
+    let (backup, restore_plan) = Box::pin(download::open_backup(&options, &state, &mut report)).await?;
     let mut manifest = match (&options.steps, &backup) {
         (Some(ids), None) => manifest.only(ids)?,
         _ => manifest,
@@ -56,11 +58,14 @@ pub async fn bootstrap(
     report.start(&online);
     let cluster =
         InitialHosts::wait_for_hosts(&options).await.inspect_err(|err| report.error(&online, &error_chain(err)))?;
-    let mut runner = Runner { options, cluster, state, report, key_step: None, backup, var };
+    let mut runner = Runner { options, cluster, state, report, key_step: None, backup, restore_plan, var };
     runner.refuse_a_foreign_cluster().await.inspect_err(|err| runner.report.error(&online, &error_chain(err)))?;
     match &runner.backup {
         Some(backup) => backup::prepare_restore(backup, &mut runner.state, &mut manifest.steps)?,
         None => backup::refuse_unfinished_restore(&runner.state)?,
+    }
+    if let Some(plan) = &runner.restore_plan {
+        runner.state.save_plan(download::PLAN_STEP, &plan.point)?;
     }
     let mut steps = manifest.steps.into_iter().peekable();
     while let Some(step) = steps.next() {
@@ -91,6 +96,7 @@ impl Runner {
             options: &self.options,
             cluster: &self.cluster,
             backup: self.backup.as_ref(),
+            restore_plan: self.restore_plan.as_ref(),
             env: &*self.var,
             key_step: self.key_step.as_deref().unwrap_or("controller-key"),
             recorder: Recorder::new(step, &mut self.state, &mut self.report),

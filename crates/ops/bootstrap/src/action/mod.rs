@@ -8,6 +8,7 @@ mod check;
 mod deploy;
 mod jobs;
 mod outcome;
+mod replay_logs;
 mod resource;
 mod restore;
 mod restore_data;

@@ -10,6 +10,7 @@ use flynn_types::network::{self, NetworkPolicy};
 use serde::Deserialize;
 
 use super::outcome::Outcome;
+use super::replay_logs::Replays;
 use crate::context::Context;
 use crate::error::{Result, ResultExt as _, failure};
 
@@ -36,13 +37,16 @@ impl RestoreData {
         let resources = controller.all_resources().await.with_context(|| "list the resources".into())?;
         let apps = controller.apps().await.with_context(|| "list the apps".into())?;
         let skipped = context.env_var("SKIP_MEMBERS").unwrap_or_default();
-        done.extend(skipped.split(',').map(str::to_owned));
+        done.extend(skipped.split_terminator(',').map(str::to_owned));
         let restoring = |member: &str| {
             format!("restore {member} (to go on without it, repeat the command with SKIP_MEMBERS={member})")
         };
 
+        let replays = Replays { controller: &controller, contents, resources: &resources, done: &mut done };
+        let notes = Box::pin(replays.run(context)).await?;
+
         for saved in &contents.databases {
-            let resource = resources.iter().find(|resource| resource.id == saved.resource);
+            let resource = resources.iter().find(|it| it.id == saved.resource && !done.contains(&it.id));
             let Some((resource, member)) = resource.zip(saved.member()).filter(|(_, member)| !done.contains(member))
             else {
                 continue;
@@ -64,7 +68,15 @@ impl RestoreData {
         }
 
         controller.start_held_formations().await.with_context(|| "start the apps".into())?;
-        contents.left_out.iter().for_each(|text| context.info(&format!("not in the backup: {text}")));
+        for text in &contents.left_out {
+            // A plan has named the time of each copy already, and a database that has replayed its log needs no copy.
+            let is_in_plan = context.restore_plan.is_some() && text.starts_with("its own copy of");
+            let is_replayed = text.split(' ').any(|word| done.contains(word));
+            if !is_in_plan && !is_replayed {
+                context.info(&format!("not in the backup: {text}"));
+            }
+        }
+        notes.iter().for_each(|note| context.info(note));
         Ok(Outcome::empty())
     }
 }
