@@ -61,10 +61,7 @@ impl Location {
 
     /// Fails if the credentials are malformed.
     pub fn connect(&self, options: ClientOptions, retry: RetryConfig) -> object_store::Result<Client> {
-        // Only an endpoint that names clear text gets it.
-        let is_clear_text = self.endpoint().is_some_and(|endpoint| endpoint.scheme() == "http");
-        let options = options.with_allow_http(is_clear_text);
-
+        let options = with_scheme_of(self.endpoint(), options);
         match self {
             Self::S3(s3) => s3.connect(options, retry),
             Self::Gcs(gcs) => gcs.connect(options, retry),
@@ -85,6 +82,11 @@ pub fn parse_endpoint(text: &str, default_scheme: &str) -> Option<Url> {
     let text = if text.contains("://") { text.to_owned() } else { format!("{default_scheme}://{text}") };
     let url = Url::parse(&text).ok()?;
     (matches!(url.scheme(), "http" | "https") && url.has_host()).then_some(url)
+}
+
+/// Only an endpoint that names clear text gets it.
+fn with_scheme_of(endpoint: Option<&Url>, options: ClientOptions) -> ClientOptions {
+    options.with_allow_http(endpoint.is_some_and(|endpoint| endpoint.scheme() == "http"))
 }
 
 /// The library appends its own slash.

@@ -1,12 +1,12 @@
 //! Buckets of S3 and S3-compatible stores.
 
 use flynn_types::secret::Secret;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::{ClientOptions, RetryConfig};
 use url::Url;
 
 use crate::connection::Connector;
-use crate::{Client, without_slash};
+use crate::{Client, with_scheme_of, without_slash};
 
 /// The largest server-side copy that S3 accepts.
 const MAX_COPY_SIZE: u64 = 5 * 1024 * 1024 * 1024;
@@ -70,7 +70,22 @@ impl S3 {
     pub const DEFAULT_REGION: &str = "us-east-1";
 
     pub(crate) fn connect(&self, options: ClientOptions, retry: RetryConfig) -> object_store::Result<Client> {
-        let builder = AmazonS3Builder::new()
+        self.connect_with(AmazonS3Builder::new(), options, retry)
+    }
+
+    /// Returns a client whose uploads carry `x-amz-checksum-sha256`. Object Lock requires that, but some stores refuse it.
+    pub fn connect_with_checksums(&self, options: ClientOptions, retry: RetryConfig) -> object_store::Result<Client> {
+        let options = with_scheme_of(self.endpoint.as_ref(), options);
+        self.connect_with(AmazonS3Builder::new().with_checksum_algorithm(Checksum::SHA256), options, retry)
+    }
+
+    fn connect_with(
+        &self,
+        builder: AmazonS3Builder,
+        options: ClientOptions,
+        retry: RetryConfig,
+    ) -> object_store::Result<Client> {
+        let builder = builder
             .with_bucket_name(&self.bucket)
             .with_region(&self.region)
             // Not all S3-compatible stores support bulk deletes.

@@ -39,12 +39,24 @@ impl Variables<'_> {
     }
 }
 
+/// Only Amazon is known to take checksums of uploads.
 pub(crate) fn connect(destination: &Destination) -> io::Result<Arc<dyn ObjectStore>> {
+    connect_with(destination, |s3| s3.endpoint.is_none())
+}
+
+pub(crate) fn connect_with_checksums(destination: &Destination) -> io::Result<Arc<dyn ObjectStore>> {
+    connect_with(destination, |_| true)
+}
+
+fn connect_with(destination: &Destination, gets_checksums: fn(&S3) -> bool) -> io::Result<Arc<dyn ObjectStore>> {
     let (location, folder) = locate(destination)?;
     let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT);
     let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, max_retries: MAX_RETRIES, ..RetryConfig::default() };
 
-    let client = location.connect(options, retry)?;
+    let client = match &location {
+        Location::S3(s3) if gets_checksums(s3) => s3.connect_with_checksums(options, retry)?,
+        _ => location.connect(options, retry)?,
+    };
     Ok(Arc::new(PrefixStore::new(client.store, folder)))
 }
 
