@@ -8,7 +8,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bson::spec::BinarySubtype;
-use bson::{Binary, Bson, Document, doc};
+use bson::{Binary, Bson, Document, RawDocument, doc};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -54,23 +54,33 @@ impl Connection {
     pub async fn run(&mut self, database: &str, mut command: Document) -> Result<Document> {
         command.insert("$db", database);
         let bytes = within(COMMAND_TIMEOUT, self.exchange(&command.to_vec()?)).await?;
-        let reply = Document::from_reader(bytes.as_slice())?;
+        parse_reply(&command, &bytes)
+    }
 
-        let failure = if number(&reply, "ok") == 1 {
-            documents(&reply, "writeErrors").next().or(reply.get_document("writeConcernError").ok())
-        } else {
-            Some(&reply)
+    /// Runs `find` or `getMore`. Returns the documents one after the other, and the id of the cursor, which is 0 at its end.
+    ///
+    /// The documents keep their bytes: parsing would drop repeated keys, and refuse text that is not UTF-8.
+    pub(crate) async fn read_batch(&mut self, database: &str, mut command: Document) -> Result<(Vec<u8>, i64)> {
+        command.insert("$db", database);
+        let bytes = within(COMMAND_TIMEOUT, self.exchange(&command.to_vec()?)).await?;
+        let cursor = match RawDocument::from_bytes(&bytes)?.get_document("cursor") {
+            Ok(cursor) => cursor,
+            Err(err) => return parse_reply(&command, &bytes).and(Err(err.into())),
         };
-        let Some(failure) = failure else { return Ok(reply) };
-        Err(MongoError::Refused {
-            command: command.keys().next().cloned().unwrap_or_default(),
-            code: number(failure, "code"),
-            message: failure.get_str("errmsg").unwrap_or_default().to_owned(),
-        })
+
+        let mut documents = Vec::new();
+        for value in cursor.get_array("firstBatch").or_else(|_| cursor.get_array("nextBatch"))? {
+            documents.extend_from_slice(value?.as_document().map_or(&[], RawDocument::as_bytes));
+        }
+        Ok((documents, cursor.get_i64("id")?))
     }
 
     /// Runs a command that opens a cursor, and returns all its documents.
     pub async fn query(&mut self, database: &str, mut command: Document) -> Result<Vec<Document>> {
+        if !command.contains_key("$readPreference") {
+            command.insert("$readPreference", any_member());
+        }
+
         let mut results = Vec::new();
         loop {
             let reply = self.run(database, command).await?;
@@ -108,6 +118,27 @@ impl Connection {
         self.0.read_exact(&mut reply).await?;
         Ok(reply)
     }
+}
+
+/// Returns the read preference with which a member answers even if it is not the primary.
+pub(crate) fn any_member() -> Document {
+    doc! { "mode": "primaryPreferred" }
+}
+
+fn parse_reply(command: &Document, bytes: &[u8]) -> Result<Document> {
+    let reply = Document::from_reader(bytes)?;
+    let failure = if number(&reply, "ok") == 1 {
+        documents(&reply, "writeErrors").next().or(reply.get_document("writeConcernError").ok())
+    } else {
+        Some(&reply)
+    };
+
+    let Some(failure) = failure else { return Ok(reply) };
+    Err(MongoError::Refused {
+        command: command.keys().next().cloned().unwrap_or_default(),
+        code: number(failure, "code"),
+        message: failure.get_str("errmsg").unwrap_or_default().to_owned(),
+    })
 }
 
 async fn within<T>(timeout: Duration, operation: impl Future<Output = io::Result<T>>) -> Result<T> {

@@ -31,6 +31,8 @@ pub enum MongoError {
     Bson(#[from] bson::error::Error),
     #[error("the server refused {command}: {message}")]
     Refused { command: String, code: i64, message: String },
+    #[error("cannot dump the database: {0}")]
+    Dump(String),
     #[error("this peer is not a writable primary")]
     NotPrimary,
 }

@@ -14,8 +14,10 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod archive;
 mod connection;
 mod driver;
+mod dump;
 mod error;
 mod host;
 mod limits;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use axum::body::Body;
 use bson::{Document, doc};
+use flynn_http::Failure;
 use flynn_sirenia::process::User;
 use flynn_sirenia::tenants::{Tenant, Tenants};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
@@ -12,12 +14,13 @@ use flynn_types::secret::Secret;
 use tokio::process::Command;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::Connection;
+use crate::dump::Dumper;
 use crate::error::{MongoError, Result, code, tolerate};
 use crate::limits::{self, Account, DiskShares};
 use crate::replica_set::is_writable;
 use crate::roles::Role;
 use crate::server::Server;
+use crate::{Connection, Settings};
 
 /// Dumps and operators log in with this name and the peers' password.
 const ADMIN_USER: &str = "flynn";
@@ -29,11 +32,13 @@ pub(crate) struct Accounts {
     /// Its lock also keeps two changes of users apart, each of which takes several commands.
     pub(crate) disk_shares: Mutex<DiskShares>,
     admin_user: OnceCell<()>,
+    dumper: Arc<Dumper>,
 }
 
 impl Accounts {
     pub(crate) fn new(server: Arc<Server>) -> Self {
-        Self { server, disk_shares: Mutex::default(), admin_user: OnceCell::new() }
+        let dumper = Dumper::new(server.clone());
+        Self { server, disk_shares: Mutex::default(), admin_user: OnceCell::new(), dumper }
     }
 
     /// Fails unless the server is the primary. The first success also sets up the administrator.
@@ -78,15 +83,21 @@ impl Accounts {
             .await
             .map(drop)
     }
+}
 
-    /// Returns a command for one of the scripts that `flynn mongodb` runs too.
-    fn tool(&self, program: &str, user: &str, password: &Secret, database: &str) -> Command {
-        let settings = &self.server.settings;
-        let mut command = User::TOOLS.command(program);
-        command.args(["--host", &settings.local_address().to_string(), "-u", user, "--db", database]);
-        command.env("MONGO_PWD", password.expose()).env("TMPDIR", settings.scratch_dir());
-        command
-    }
+/// Returns a command that writes an archive in which each collection is from another moment.
+pub(crate) fn mongodump(settings: &Settings, database: &str) -> Command {
+    // The program replaces the shell, so that it can be killed.
+    const SCRIPT: &str = r#"exec mongodump --config <(echo "password: '$MONGO_PWD'") --archive "$@""#;
+    let mut command = User::TOOLS.command("bash");
+    command.args(["-c", SCRIPT, "-", "--authenticationDatabase=admin"]);
+    with_login(command, settings, ADMIN_USER, &settings.admin_password, database)
+}
+
+fn with_login(mut command: Command, settings: &Settings, user: &str, password: &Secret, database: &str) -> Command {
+    command.args(["--host", &settings.local_address().to_string(), "-u", user, "--db", database]);
+    command.env("MONGO_PWD", password.expose()).env("TMPDIR", settings.scratch_dir());
+    command
 }
 
 async fn drop_user(connection: &mut Connection, tenant: &Tenant) -> Result<()> {
@@ -133,7 +144,7 @@ impl Tenants for Accounts {
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
-        let mut connection = self.connect_for(tenant).await?;
+        let mut connection = self.server.connect().await?;
         let account = find(&mut connection, tenant).await?;
         Ok(self.measure(&mut connection, &account).await?)
     }
@@ -147,17 +158,20 @@ impl Tenants for Accounts {
         Ok(limits::store_size_limit(&mut connection, tenant, limits.size_bytes).await?)
     }
 
-    /// The dump is no snapshot: each document is whole, but writes during the dump may be included only in part.
     async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
-        find(&mut self.connect_for(tenant).await?, tenant).await?;
-        let password = &self.server.settings.admin_password;
-        let mut command = self.tool("dump-flynn-mongodb", ADMIN_USER, password, &tenant.database);
-        command.arg("--authenticationDatabase=admin");
-        Ok(command)
+        Ok(mongodump(&self.server.settings, &tenant.database))
     }
 
+    async fn dump(&self, tenant: &Tenant, _counts_rows: bool) -> Result<Body, Failure> {
+        let mut connection = self.server.connect().await.map_err(ApiError::from)?;
+        find(&mut connection, tenant).await?;
+        Ok(self.dumper.clone().dump(tenant.database.clone()).await?)
+    }
+
+    /// `flynn mongodb restore` runs the same script of the image.
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
         find(&mut self.connect_for(tenant).await?, tenant).await?;
-        Ok(self.tool("restore-flynn-mongodb", &tenant.user, password, &tenant.database))
+        let command = User::TOOLS.command("restore-flynn-mongodb");
+        Ok(with_login(command, &self.server.settings, &tenant.user, password, &tenant.database))
     }
 }

@@ -42,3 +42,8 @@ async fn a_driver_follows_the_primary_without_an_error() {
 
     assert_eq!(output.as_deref(), Ok("true"));
 }
+
+#[tokio::test]
+async fn a_peer_that_has_lost_the_others_can_be_backed_up() {
+    scenarios::dumps_of_the_last_peer::<App>("ann", "shop").await;
+}

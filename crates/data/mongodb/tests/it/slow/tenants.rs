@@ -2,8 +2,9 @@ use bson::doc;
 use flynn_mongodb::{Connection, PORT};
 use flynn_test_appliance::{APP_PASSWORD, Engine as _, wait_until};
 use flynn_types::database::ReachedLimit;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::{App, Cluster};
+use crate::{App, Cluster, admin};
 
 /// Returns the options that `flynn mongodb` passes to its programs.
 fn login(user: &str) -> String {
@@ -98,6 +99,36 @@ async fn a_dump_loads_into_a_tenant_with_other_names() {
         let refusal = cluster.tenants("PUT", "bob/blog/dump", &format!("-T {file}")).await.expect_err(file);
         assert!(refusal.contains("cannot load the dump"), "{refusal}");
     }
+}
+
+#[tokio::test]
+async fn a_dump_lacks_everything_that_the_app_does_while_it_runs() {
+    let cluster = Cluster::of_one(&[]).await;
+    let mut app = App::of(&cluster, 1).await;
+    // The dump waits in this collection until it is read, and comes to the numbers only afterwards.
+    for _ in 0..70 {
+        app.insert_megabyte().await.unwrap();
+    }
+    assert!(app.write(1, true).await);
+    let mut server = admin(&cluster, 1).await;
+    let mut history_seconds = async || {
+        let reply = server.run("admin", doc! { "getParameter": 1, "minSnapshotHistoryWindowInSeconds": 1 }).await;
+        reply.unwrap().get_i32("minSnapshotHistoryWindowInSeconds").unwrap()
+    };
+
+    let tenant = cluster.client(1).tenant("ann", "shop");
+    let dump = tenant.dump().await.unwrap().bytes;
+    assert!(history_seconds().await > 3600);
+    app.run(doc! { "drop": "numbers" }).await.unwrap();
+    assert!(app.write(2, true).await);
+    let dump: Vec<_> = dump.try_collect().await.unwrap();
+
+    assert!(dump[0].windows(11).any(|bytes| bytes == b"\x08snapshot\0\x01"), "backups look for this field");
+    tenant.load(APP_PASSWORD, stream::iter(dump).map(Ok)).await.unwrap();
+    assert_eq!(app.read().await, Some([1].into()));
+
+    drop(tenant.dump().await.unwrap());
+    wait_until("an abandoned dump releases the history", async || (history_seconds().await == 300).then_some(())).await;
 }
 
 #[tokio::test]
