@@ -211,8 +211,13 @@ impl<E: Engine> Cluster<E> {
         let _ = self.discovery.remove_instance(SERVICE, &self.jobs[&peer].instance.id).await;
     }
 
+    /// Returns the client with which the controller reaches a peer.
+    pub fn client(&self, peer: u8) -> flynn_sirenia_client::Client {
+        flynn_sirenia_client::Client::of(&self.jobs[&peer].instance).unwrap()
+    }
+
     pub async fn status(&self, peer: u8) -> Option<Status> {
-        flynn_sirenia_client::Client::of(&self.jobs[&peer].instance).unwrap().status().await.ok()
+        self.client(peer).status().await.ok()
     }
 
     pub async fn wait_until_writable(&self, peer: u8) {
@@ -261,6 +266,13 @@ impl<E: Engine> Cluster<E> {
         let output = tokio::process::Command::from(command).kill_on_drop(true).output().await.unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
         if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Copies a file into the working directory of [`Self::shell`].
+    pub fn copy_for_shell(&self, path: &str) {
+        let dir = self.dir.path().join("app");
+        fs::create_dir_all(&dir).unwrap();
+        fs::copy(path, dir.join(path.rsplit('/').next().unwrap_or(path))).unwrap();
     }
 
     /// Sends a request for a path below `/tenants` to the primary, with further options of curl.

@@ -3,7 +3,9 @@
 use std::io::Write as _;
 use std::time::Instant;
 
-use crate::{Cluster, Engine, SERVICE, Writers, wait_until};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::{APP_PASSWORD, Cluster, Engine, SERVICE, Writers, wait_until};
 
 fn rounds() -> u32 {
     std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1_u32).div_ceil(3)
@@ -100,4 +102,43 @@ pub async fn partitions<E: Engine>() {
         interrupt_primary_and_sync(&mut cluster, &writers, Fault::Partition).await;
     }
     writers.verify(&cluster).await;
+}
+
+/// Dumps a tenant from the primary and then from the sync, each while it is the only peer, and loads both dumps.
+pub async fn dumps_of_the_last_peer<E: Engine>(user: &str, database: &str) {
+    let (mut cluster, _) = Cluster::<E>::of_three().await;
+    Writers::start(&cluster, true).await.verify(&cluster).await;
+    let mut roles = cluster.wait_until_whole().await;
+    let numbers = E::connect(cluster.ip(roles.primary)).await.unwrap().read().await.unwrap();
+
+    let mut dumps = Vec::new();
+    for is_primary in [true, false] {
+        let (survivor, other) = if is_primary { (roles.primary, roles.sync) } else { (roles.sync, roles.primary) };
+        cluster.kill(&[roles.last, other, survivor]).await;
+        cluster.start(survivor);
+        wait_until("the peer runs", async || {
+            cluster.status(survivor).await?.database.filter(|it| it.running && it.user_exists && !it.read_write)
+        })
+        .await;
+
+        let tenant = cluster.client(survivor).tenant(user, database);
+        assert!(tenant.usage().await.unwrap().size_bytes > 0);
+        assert!(tenant.remove().await.is_err(), "the peer takes no writes");
+        dumps.push(tenant.dump_with_counts(true).await.unwrap().bytes.try_collect::<Vec<_>>().await.unwrap());
+
+        cluster.start(other);
+        cluster.start(roles.last);
+        roles = cluster.wait_until_whole().await;
+    }
+
+    let tenant = cluster.client(roles.primary).tenant(user, database);
+    for dump in dumps {
+        tenant.remove().await.unwrap();
+        tenant.ensure(APP_PASSWORD).await.unwrap();
+        tenant.load(APP_PASSWORD, stream::iter(dump).map(Ok)).await.unwrap();
+
+        // A write may have been on its way when the numbers were read.
+        let restored = E::connect(cluster.ip(roles.primary)).await.unwrap().read().await.unwrap();
+        assert!(restored.is_superset(&numbers), "{restored:?} lacks some of {numbers:?}");
+    }
 }

@@ -2,10 +2,10 @@
 
 mod archived;
 mod files;
+mod graceful_restore;
 mod postgres;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{NewJob, Release};
@@ -49,8 +49,8 @@ pub(super) const MYSQL: &str = "usage: flynn mysql console [--] [<argument>...]
 
 Use the MySQL database of an app
 
-`restore` reads SQL, also gzipped, and replaces the tables of the dump. It refuses a damaged file,
-and brings the previous data back when a statement fails.
+`restore` reads SQL, also packed with gzip, bzip2, zip or tar, and replaces the tables of the dump.
+It refuses a damaged file, and brings the previous data back when a statement fails.
 
 Options:
   -f, --file=<file>  instead of standard output or input
@@ -89,9 +89,6 @@ const PAGER: [(&str, &str); 2] = [
 /// Environment variables that MySQL's tools need.
 const MYSQL_ENV_NAMES: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
 const MONGO_ENV_NAMES: [&str; 4] = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
-
-/// How long an interrupted restore may take to leave its database complete.
-const RESTORE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// The plain load that an instance of an earlier release runs instead of a checked restore.
 const PLAIN_MYSQL_LOAD: &str = r#"exec mysql "$@""#;
@@ -204,8 +201,7 @@ impl<'a> Database<'a> {
     /// Runs a restore that cannot be rolled back by the server, so killing its job would leave a part of the data.
     async fn restore_gracefully(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
         let input = files::source(arguments.value("--file"), arguments.has("--quiet"))?;
-        let output = Box::new(std::io::stdout());
-        attach::pipe_with_grace_period(&self.controller, self.app, job, (input, output), RESTORE_GRACE_PERIOD).await
+        graceful_restore::run(&self.controller, self.app, job, input).await
     }
 
     async fn restore(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {

@@ -140,7 +140,8 @@ restore_archive() {
   list_archive
   local event_triggers="$ENTRY (COMMENT - )?EVENT TRIGGER "
   if grep -qaE "$event_triggers" list; then echo "Left out: event triggers, which need a superuser." >&2; fi
-  grep -aE "$ENTRY " list | grep -avE "$SERVERS|$event_triggers" >wanted || true
+  # PostgreSQL 18 can dump the planner's statistics, which earlier servers cannot load.
+  grep -aE "$ENTRY " list | grep -avE "$SERVERS|$event_triggers|$ENTRY STATISTICS DATA " >wanted || true
 
   # A policy's entry ends with the owner of its table.
   DUMPING_ROLE=$(entries 'POLICY ' | sed 's/.* //' | sort -u)

@@ -5,6 +5,7 @@ use crate::{APP, Cluster, run_sql, tool};
 const NETS: &str = include_str!("../../../../../test/cases/mysql-restore-cut-dump/rows.sql");
 const OLD_TABLE: &str = include_str!("../../../../../test/cases/mysql-collation-after-restore/old.sql");
 const NEW_TABLE: &str = include_str!("../../../../../test/cases/mysql-collation-after-restore/new.sql");
+const OTHER_PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/cases/dumps-of-other-programs");
 
 async fn write_file(cluster: &Cluster, name: &str, text: &str) {
     cluster.shell(&format!("cat >{name} <<'END_OF_FILE'\n{}\nEND_OF_FILE", text.trim_end())).await.unwrap();
@@ -30,6 +31,7 @@ async fn dumps_of_other_tools_and_systems_are_restored_beside_other_tables() {
     for input in [
         "cat mysql.sql",
         "gzip <php.sql",
+        "tar -cz php.sql",
         r"printf '\xef\xbb\xbf'; sed 's/$/\r/' php.sql",
         r"sed 's/$/\r/' mysql.sql | iconv -f UTF-8 -t UTF-16",
     ] {
@@ -37,6 +39,21 @@ async fn dumps_of_other_tools_and_systems_are_restored_beside_other_tables() {
 
         let rows = run_sql(&cluster, APP, "SELECT * FROM names; SELECT COUNT(*) FROM nets; DELETE FROM fish").await;
         assert_eq!(rows, "Dorsch; 'ö'\nUSE `other`;\n3", "{input}");
+    }
+}
+
+#[tokio::test]
+async fn dumps_of_mysql_8_by_mysqldump_and_mydumper_are_restored() {
+    let cluster = Cluster::of_one(&[]).await;
+    let query = "SELECT name, flags + 0, secret, LENGTH(uuid) FROM users WHERE id = 1; SELECT note FROM orders;
+        SELECT * FROM nn; SELECT MAX(n) FROM a_outer; CALL p; DELETE FROM orders";
+
+    for file in ["mysqldump-8.4.sql", "mydumper-0.10.zip"] {
+        cluster.copy_for_shell(&format!("{OTHER_PROGRAMS}/{file}"));
+        let message = restore(&cluster, "", &format!("cat {file}")).await.expect(file);
+
+        assert!(message.contains("The index `low` of `func` is left out"), "{message}");
+        assert_eq!(run_sql(&cluster, APP, query).await, "Käse 🐬\t165\t7\t16\nhello\n-1\t0\n2\n1\na;b", "{file}");
     }
 }
 
@@ -65,7 +82,8 @@ async fn a_file_that_is_no_whole_dump_is_refused_with_the_reason() {
         ("echo '<html>Not found</html>'", "not an SQL dump"),
         ("echo '-- PostgreSQL database dump'", "flynn pg restore"),
         ("echo REDIS0011", "flynn redis restore"),
-        ("tar -cz whole.sql", "tar archive"),
+        ("tar -cz whole.sql php.sql", "holds 2 files"),
+        ("tar -c whole.sql | head -c 1024", "cut off"),
     ] {
         let message = restore(&cluster, "--replace", input).await.expect_err(input);
         assert!(message.starts_with("nothing was restored: ") && message.contains(reason), "{input}: {message}");
@@ -149,6 +167,32 @@ async fn an_interrupted_restore_brings_the_previous_data_back() {
     let message = cluster.shell(&script).await.unwrap_err();
 
     assert!(message.contains("has its previous data: the restore was interrupted"), "{message}");
+    assert_eq!(content(&cluster).await, before);
+}
+
+#[tokio::test]
+async fn a_killed_restore_is_known_as_unfinished_until_it_is_repeated() {
+    let cluster = Cluster::of_one(&[]).await;
+    run_sql(&cluster, APP, NETS).await;
+    let before = content(&cluster).await;
+    cluster.shell(&format!("{} >whole.sql", tool("dump-flynn-mysql", APP))).await.unwrap();
+
+    // All processes of the job end with its script.
+    let script = format!(
+        "echo 'CREATE TABLE nets (replaced INT); DO SLEEP(600);' | FLYNN_REPORT_CHANGES=true {} >output &
+        until {} -e 'SELECT replaced FROM nets' 2>/dev/null; do sleep 0.1; done
+        kill -KILL $!; cat output",
+        tool("restore-flynn-mysql", APP),
+        tool("mariadb", APP)
+    );
+    let output = cluster.shell(&script).await.unwrap();
+    assert!(output.contains("flynn-restore: changing") && !output.contains("settled"), "{output}");
+
+    let message = restore(&cluster, "", "echo 'SELECT * FROM missing;'").await.unwrap_err();
+    assert!(message.contains("still as incomplete as an earlier restore has left it"), "{message}");
+    assert!(content(&cluster).await.contains("\n-- A restore of this database has not finished"));
+
+    restore(&cluster, "", "cat whole.sql").await.unwrap();
     assert_eq!(content(&cluster).await, before);
 }
 

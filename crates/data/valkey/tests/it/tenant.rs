@@ -61,7 +61,8 @@ async fn a_dump_that_cannot_be_loaded_changes_nothing() {
         ("true", "not an RDB dump"),
         ("head -c -12 dump", "damaged"),
         ("sed s/original/origimal/ dump", "damaged"),
-        ("sed 1s/REDIS0011/REDIS0012/ dump", "too new"),
+        ("sed 1s/REDIS0011/REDIS0012/ dump", "damaged"),
+        ("sed 1s/REDIS0011/VALKEY080/ dump", "too new"),
         ("cat large", "more than the server's 16 MB"),
     ] {
         let message =
@@ -72,6 +73,20 @@ async fn a_dump_that_cannot_be_loaded_changes_nothing() {
     cluster.tenants("PUT", "default/0/dump", "-T dump").await.unwrap();
     assert_eq!(app.call("GET a").await.unwrap(), "original");
     cluster.shell("dump-flynn-redis -h db.discoverd -a wrong").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_dump_of_redis_8_is_restored_unless_it_uses_a_newer_feature() {
+    let cluster = Cluster::of_one(&[]).await;
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/cases/dumps-of-other-programs");
+    cluster.copy_for_shell(&format!("{cases}/redis-8.8.rdb"));
+    cluster.copy_for_shell(&format!("{cases}/redis-8.8-expiring-field.rdb"));
+
+    tool(&cluster, "/bin/restore-flynn-redis", "<redis-8.8.rdb").await.unwrap();
+    let refusal = tool(&cluster, "/bin/restore-flynn-redis", "<redis-8.8-expiring-field.rdb").await.unwrap_err();
+
+    assert!(refusal.contains("fields that expire"), "{refusal}");
+    assert_eq!(App::of(&cluster, 1).await.call("HGET fish cod").await.unwrap(), "1");
 }
 
 #[tokio::test]
