@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use flynn_blobstore::{Config, Discovery, Keys, Migration, OldBlobPolicy, Settings, clean_up, migrate, serve};
+use flynn_blobstore::{Config, Discovery, Keys, Migration, OldBlobPolicy, Settings, adopt, clean_up, migrate, serve};
 use flynn_database::options_from_vars;
 
 use crate::component::{self, Component, var};
@@ -45,6 +45,8 @@ enum Command {
         #[arg(short, long, default_value_t = 4)]
         concurrency: usize,
     },
+    /// Lets a cluster that was bootstrapped from a backup delete the old cluster's contents in a bucket
+    Adopt,
     #[command(external_subcommand)]
     Unknown(Vec<OsString>),
 }
@@ -58,6 +60,7 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
             component::run(NAME, |component| move_files(component, Migration { concurrency, prefix, old }))
         }
         Some(Command::Cleanup { concurrency }) => component::run(NAME, move |component| remove(component, concurrency)),
+        Some(Command::Adopt) => component::run(NAME, adopt_contents),
         Some(Command::Unknown(words)) => {
             let word = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
             bail!("{word} is not a flynn-blobstore command. See 'flynn-blobstore help'")
@@ -90,6 +93,12 @@ async fn remove(component: Component, concurrency: usize) -> anyhow::Result<()> 
         Some(_) => bail!("some contents could not be removed: run it again when their backends answer"),
         None => bail!("{INTERRUPTED}"),
     }
+    Ok(())
+}
+
+async fn adopt_contents(component: Component) -> anyhow::Result<()> {
+    let Some(count) = adopt(&config()?, &component.shutdown).await? else { bail!("{INTERRUPTED}") };
+    print_line(&format!("Adopted {count} contents. The blob store now removes those that no file needs."));
     Ok(())
 }
 

@@ -318,10 +318,22 @@ pub(crate) async fn orphans(
          WHERE file_id > $1 AND backend <> $2 AND external_id IS NOT NULL
            AND (deleted_at <= now() OR ($3 AND deleted_at = 'infinity'))
            AND external_id NOT IN (SELECT external_id FROM files WHERE deleted_at IS NULL AND external_id IS NOT NULL)
+           AND NOT EXISTS (SELECT FROM inherited_blobs inherited WHERE inherited.external_id = files.external_id)
          ORDER BY file_id LIMIT $4",
     );
     let query = query.bind(after).bind(POSTGRES).bind(old == OldBlobPolicy::Remove).bind(limit);
     Ok(external_orphans(query.fetch_all(connection).await?))
+}
+
+/// Whether the cluster from whose backup this one was bootstrapped may still use the blob.
+pub(crate) async fn is_inherited(connection: &mut PgConnection, object: Uuid) -> Result<bool, sqlx::Error> {
+    let query = sqlx::query_scalar("SELECT EXISTS (SELECT FROM inherited_blobs WHERE external_id = $1)");
+    query.bind(object).fetch_one(connection).await
+}
+
+/// Makes the inherited blobs ordinary ones. Returns how many there were.
+pub(crate) async fn adopt_inherited(connection: &mut PgConnection) -> Result<u64, sqlx::Error> {
+    Ok(sqlx::query("DELETE FROM inherited_blobs").execute(connection).await?.rows_affected())
 }
 
 /// Removes up to `limit` large objects that were kept when their files moved. Returns how many.

@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** a name refers to one complete blob, the old or the new one, even if a change fails.
 //! **Invariant:** a blob outside of the database has a row before it exists, and until it is gone.
+//! **Invariant:** a blob that came with a restored backup stays in its bucket until an operator calls [`adopt`].
 //! **Invariant:** no blob is ever in memory, only chunks of it.
 
 #![forbid(unsafe_code)]
@@ -34,6 +35,6 @@ pub use backend::settings::{Settings, SettingsError};
 pub use backup::{BackupError, database_with_files, dump_with_files};
 pub use files::OldBlobPolicy;
 pub use keys::Keys;
-pub use migrate::{Migration, Report, clean_up, migrate};
+pub use migrate::{Migration, Report, adopt, clean_up, migrate};
 pub use schema::SchemaError;
 pub use serve::{Config, Discovery, ServeError, serve};

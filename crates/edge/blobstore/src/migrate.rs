@@ -173,3 +173,12 @@ pub async fn clean_up(
     report(&format!("Removed {removed_count} contents, {failed_count} could not be removed."));
     Ok(Some(failed_count))
 }
+
+/// Lets the blob store remove the blobs that it has inherited with a backup, once no file needs them. Returns how many it
+/// had inherited; `None` if it was interrupted.
+pub async fn adopt(config: &Config, shutdown: &CancellationToken) -> Result<Option<u64>, ServeError> {
+    let Some(store) = open(config, shutdown).await? else { return Ok(None) };
+    let adopted = shutdown.run_until_cancelled(store.adopt_inherited()).await;
+    store.close().await;
+    adopted.transpose().map_err(|err| ServeError::Contents(Box::new(err)))
+}

@@ -3,12 +3,13 @@
 use sqlx::PgConnection;
 
 /// The first two are those of the Go implementation; clusters that are restored have them.
-const MIGRATIONS: [(i64, &str); 5] = [
+const MIGRATIONS: [(i64, &str); 6] = [
     (1, include_str!("../migrations/0001_files.sql")),
     (2, include_str!("../migrations/0002_backends.sql")),
     (1000, include_str!("../migrations/1000_sha256.sql")),
     (1001, include_str!("../migrations/1001_volumes.sql")),
     (1002, include_str!("../migrations/1002_backends.sql")),
+    (1003, include_str!("../migrations/1003_inherited_blobs.sql")),
 ];
 
 #[derive(Debug, thiserror::Error)]

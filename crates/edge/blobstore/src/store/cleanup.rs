@@ -27,8 +27,18 @@ impl Store {
     }
 
     async fn remove_one(&self, row: Uuid, backend: &str, object: Uuid) -> Result<(), Error> {
+        // Its row stays, so the first cleanup after the adoption removes it.
+        if files::is_inherited(&mut *flynn_database::acquire(&self.pool).await?, object).await? {
+            return Ok(());
+        }
+
         self.backends.get(backend).await?.remove(object).await?;
         Ok(files::forget(&mut *flynn_database::acquire(&self.pool).await?, row).await?)
+    }
+
+    /// See [`files::adopt_inherited`].
+    pub(crate) async fn adopt_inherited(&self) -> Result<u64, Error> {
+        Ok(files::adopt_inherited(&mut *flynn_database::acquire(&self.pool).await?).await?)
     }
 
     /// Removes the blobs of deleted, replaced and migrated files and of failed uploads, `concurrency` at a time. `old`

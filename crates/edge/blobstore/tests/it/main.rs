@@ -8,6 +8,7 @@ mod conditions;
 mod failures;
 mod faults;
 mod files;
+mod inherited;
 mod keys;
 mod migrations;
 mod moves;

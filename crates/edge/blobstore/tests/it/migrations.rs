@@ -29,5 +29,5 @@ async fn files_of_the_first_schema_are_served() {
     blobstore.put("/old", "!", &[("blobstore-offset", "11")]).await;
     assert_eq!(blobstore.get("/old").await.text(), "old content!");
     let ids = sqlx::query_scalar::<_, i64>("SELECT id FROM schema_migrations ORDER BY id");
-    assert_eq!(ids.fetch_all(&mut connection).await.unwrap(), [1, 2, 1000, 1001, 1002]);
+    assert_eq!(ids.fetch_all(&mut connection).await.unwrap(), [1, 2, 1000, 1001, 1002, 1003]);
 }

@@ -26,6 +26,8 @@ const MAX_OUTPUT: usize = 1 << 20;
 
 /// Removes the old cluster's jobs and volumes from its database, and scales its system apps to zero.
 const CLEANUP_SQL: &str = include_str!("restore/forget.sql");
+/// Keeps the blob store from deleting the old cluster's files in a bucket.
+const INHERIT_SQL: &str = include_str!("restore/inherit.sql");
 /// Adapts the owners, images and providers in a backup of Go Flynn.
 const FROM_GO_SQL: &str = include_str!("restore/from_go.sql");
 /// Lists the old cluster's system apps.
@@ -41,6 +43,7 @@ gzip --decompress | PGOPTIONS="-c synchronous_commit=off" psql --quiet --output=
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --single-transaction --dbname="$CONTROLLER" \
   --set=images="$IMAGES" --set=hold_apps="$HOLD_APPS" --file=- <<< "$FORGET"
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --set=images="$IMAGES" --file=- <<< "$FROM_GO"
+psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --file=- <<< "$INHERIT"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --command="$APPS"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --file=- <<< "$KEYS"
 "#;
@@ -127,6 +130,7 @@ fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 3]) ->
     let own = [
         ("FORGET", CLEANUP_SQL.to_owned()),
         ("FROM_GO", FROM_GO_SQL.to_owned()),
+        ("INHERIT", INHERIT_SQL.to_owned()),
         ("APPS", SYSTEM_APPS_SQL.to_owned()),
         ("KEYS", KEYS_SQL.to_owned()),
     ];
