@@ -6,6 +6,7 @@ mod allow;
 mod bootstrap;
 mod check;
 mod cluster;
+mod database;
 mod debug;
 mod discovery;
 mod download;
@@ -83,6 +84,8 @@ enum Command {
     Remove(remove::Remove),
     /// Continue with this host alone, after most hosts are gone for good
     Recover(recover::Recover),
+    /// Bring back a database server that has lost most or all of its peers
+    Database(database::Database),
     /// Update the operating system of one host after the other
     Patch(patch::Patch),
     /// List the hosts of the cluster
@@ -209,6 +212,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Drain(command) => block_on(command.run()),
         Command::Remove(command) => block_on(command.run()),
         Command::Recover(command) => block_on(command.run()),
+        Command::Database(command) => block_on(command.run()),
         Command::Patch(command) => block_on(command.run()),
         Command::List => block_on(hosts::list()),
         Command::Ps(command) => block_on(command.run()),

@@ -70,7 +70,11 @@ impl Remove {
 
             // Another command may have taken a host away while the operator was reading.
             let begin = async {
-                self.check(&lifecycle.removal(id).await?)?;
+                let current = lifecycle.removal(id).await?;
+                self.check(&current)?;
+                if let Some(loss) = current.losses.iter().find(|loss| !removal.losses.contains(loss)) {
+                    bail!("nothing was changed, because the list has changed ({loss}): type the command again");
+                }
                 lifecycle
                     .change_roster(|roster| roster.absences.absent.extend([(id.clone(), Absence::Removing)]))
                     .await?;
@@ -86,6 +90,9 @@ impl Remove {
             wait_for_second_copies(&lifecycle, id).await;
         }
         print(&format!("{id} is removed. Its disk keeps its volumes; flynn-host init there lets it join again.\n"));
+        if removal.has_newest_backups {
+            print(&format!("warning: {id} had the newest backup of some data; type flynn backup run\n"));
+        }
         if removal.remaining_hosts < MIN_HOSTS {
             print(&format!(
                 "warning: with {} hosts left, the cluster survives no failure; add one\n",

@@ -22,6 +22,7 @@ mod endpoints;
 mod feed;
 mod history;
 mod instances;
+mod inventory;
 mod last_output;
 mod manage;
 mod monitoring;

@@ -7,6 +7,7 @@
 //! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to, [`access`] for people.
 //! [`overview`], [`metrics`], [`log_search`], [`report`] and [`notification`] show how apps and clusters are doing, and
 //! [`source`] has the builds that need no client, and [`operation`] the long operations that the cluster carries out.
+//! [`inventory`] says where the data of apps is.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -29,6 +30,7 @@ pub mod host;
 pub mod id;
 pub mod image;
 pub mod init;
+pub mod inventory;
 pub mod log_search;
 pub mod metrics;
 mod named;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chrono::TimeDelta;
+use chrono::{TimeDelta, Utc};
 use flynn_background::Outcome;
 use flynn_core::ApiState;
 use flynn_core::artifacts::unused_files;
@@ -11,6 +11,7 @@ use flynn_core::hosts::{self, host_error};
 use flynn_core::resources::delete_data;
 use flynn_database::tasks::{Start, Task};
 use flynn_instances::tenant::set_usable;
+use flynn_inventory::{Inventory, Loss};
 use flynn_store as store;
 use flynn_store::deleted::Deleted;
 use flynn_store::{AppUuid, Change, ReleaseUuid, Result};
@@ -52,16 +53,27 @@ async fn give_up_oldest_if_full(api: &ApiState) -> Result<bool> {
 
     let mut disks = hosts::disk_space(api).await?;
     disks.retain(|_, disk| disk.used > 0 && disk.spare() == 0);
-    let full_hosts: Vec<String> = disks.into_keys().collect();
-    let oldest = store::deleted::oldest_on_hosts(&mut *api.sql().await?, &full_hosts, MIN_AGE_FOR_EARLY_PURGE).await?;
-    let Some(oldest) = oldest else { return Ok(false) };
+    if disks.is_empty() {
+        return Ok(false);
+    }
 
-    let (kind, app) = (&oldest.object.kind, &oldest.object.app);
-    let description = if oldest.is_app() { format!("app {app}") } else { format!("{kind} resource of {app}") };
+    let full_hosts = disks.keys().map(String::as_str).collect();
+    let records = flynn_database::inventory::read(&mut *api.sql().await?).await?;
+    let deleted_before = Utc::now() - MIN_AGE_FOR_EARLY_PURGE;
+    let Some(purge) = Inventory::new(&records).oldest_purge(&full_hosts, deleted_before.into()) else {
+        return Ok(false);
+    };
+
+    // The object may have been undeleted since, and even deleted again.
     let mut change = api.change().await?;
-    if store::deleted::lock(change.sql(), oldest.id).await?.is_some() {
+    let oldest = store::deleted::lock(change.sql(), store::parse_uuid(&purge.object)?).await?;
+    if let Some(oldest) = oldest.filter(|it| it.object.deleted_at < deleted_before.into()) {
+        let (kind, app) = (&oldest.object.kind, &oldest.object.app);
+        let description = if oldest.is_app() { format!("app {app}") } else { format!("{kind} resource of {app}") };
+        let losses: Vec<String> = purge.losses.iter().map(Loss::to_string).collect();
+
         store::deleted::make_due(change.sql(), oldest.id).await?;
-        store::deleted::record_early_purge(change.sql(), &description).await?;
+        store::deleted::record_early_purge(change.sql(), &description, &losses.join(". ")).await?;
     }
     change.commit().await.map(|()| true)
 }

@@ -4,6 +4,7 @@
 //! take one and retry during a failover, [`listen`] receives notifications, and [`wait_writable`] waits at startup
 //! until the database accepts writes. [`migrate_alone`] and [`apply_migration`] migrate a component's schema.
 //! [`encryption`] has the keys for the secrets in the controller's database, and [`tasks`] has its background tasks.
+//! [`inventory`] reads its records about volumes, databases and their copies.
 //!
 //! **Invariant:** a pool never hands out a connection to a read-only server, such as a deposed primary. It closes such
 //! connections, and callers wait until the name resolves to the new primary.
@@ -13,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 pub mod encryption;
+pub mod inventory;
 mod leader;
 mod liveness;
 mod migrate;

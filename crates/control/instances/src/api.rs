@@ -1,4 +1,4 @@
-//! The endpoints for the data of a database.
+//! The endpoints for the data of a database, and for a lost instance.
 
 mod usage;
 
@@ -8,12 +8,13 @@ use flynn_core::ApiState;
 use flynn_core::auth::Permission;
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_store as store;
-use flynn_store::Result;
+use flynn_store::{Error, Result};
 use flynn_types::access::Action;
 use flynn_types::database::DatabaseLimits;
-use flynn_types::engine::ResourceOptions;
+use flynn_types::engine::{InstanceName, ResourceOptions};
 use futures_util::TryStreamExt as _;
 
+use crate::give_up::give_up;
 use crate::tenant;
 
 pub fn endpoints() -> Endpoints {
@@ -38,6 +39,20 @@ pub fn endpoints() -> Endpoints {
             usage::set_limits,
         )
         .request::<DatabaseLimits>()
+        .post(
+            "/instances/{name}/give-up",
+            Permission::Cluster,
+            "Replace a shared database server whose data is lost by an empty one",
+            give_up_instance,
+        )
+}
+
+async fn give_up_instance(State(api): State<ApiState>, Path(name): Path<String>) -> Result<()> {
+    let name = InstanceName::parse(&name).ok_or(Error::NotFound)?;
+
+    // Continues if the client disconnects, because the instance is stopped in between.
+    let task_api = api.clone();
+    api.run_to_completion(async move { Box::pin(give_up(&task_api, name)).await }).await
 }
 
 async fn restore(

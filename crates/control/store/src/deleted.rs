@@ -79,21 +79,6 @@ pub async fn list(sql: &mut PgConnection) -> Result<Vec<Deleted>> {
     Ok(all(&rows.fetch_all(sql).await?, deleted)?)
 }
 
-/// Returns the oldest object whose purge would free space on one of these hosts, unless it is younger than `min_age`.
-///
-/// An app has its data in its volumes and in its resources. A resource has its data in the volumes of its database server.
-pub async fn oldest_on_hosts(sql: &mut PgConnection, hosts: &[String], min_age: TimeDelta) -> Result<Option<Deleted>> {
-    let query = sqlx::query(select!(
-        "NOT d.is_part_of_app AND d.purge_at > now() AND d.deleted_at < now() - $2 AND EXISTS (
-           SELECT FROM volumes v WHERE v.host_id = ANY($1) AND v.state <> 'destroyed' AND (v.app_id = d.id OR v.app_id IN (
-             SELECT server.app_id FROM deleted_objects part JOIN resources r ON r.resource_id = part.id
-             JOIN apps server ON server.name = coalesce(substring(r.external_id FROM '^/instances/([^/]+)/'), 'postgres')
-             WHERE d.id IN (part.id, part.app_id) AND server.deleted_at IS NULL)))
-         ORDER BY d.deleted_at LIMIT 1"
-    ));
-    Ok(query.bind(hosts).bind(min_age).fetch_optional(sql).await?.as_ref().map(deleted).transpose()?)
-}
-
 /// This lock is held while an object is stopped, purged or undeleted.
 pub async fn lock(sql: &mut PgConnection, id: Uuid) -> Result<Option<Deleted>> {
     Ok(sqlx::query(select!("id = $1 FOR UPDATE OF d"))
@@ -127,16 +112,22 @@ pub async fn remove(sql: &mut PgConnection, id: Uuid) -> Result<()> {
     Ok(())
 }
 
-pub async fn record_early_purge(sql: &mut PgConnection, description: &str) -> Result<()> {
-    let insert = "WITH old AS (DELETE FROM early_purges WHERE purged_at < now() - interval '1 day') INSERT INTO early_purges VALUES ($1)";
-    sqlx::query(insert).bind(description).execute(sql).await?;
+pub async fn record_early_purge(sql: &mut PgConnection, description: &str, losses: &str) -> Result<()> {
+    let insert = sqlx::query(
+        "WITH old AS (DELETE FROM early_purges WHERE purged_at < now() - interval '1 day')
+         INSERT INTO early_purges (description, losses) VALUES ($1, $2)",
+    );
+    insert.bind(description).bind(losses).execute(sql).await?;
     Ok(())
 }
 
-pub async fn recent_early_purges(sql: &mut PgConnection) -> Result<Vec<String>> {
-    Ok(sqlx::query_scalar("SELECT DISTINCT description FROM early_purges WHERE purged_at > now() - interval '1 day'")
-        .fetch_all(sql)
-        .await?)
+/// Returns the description of each object, and the data that was lost with it.
+pub async fn recent_early_purges(sql: &mut PgConnection) -> Result<Vec<(String, String)>> {
+    let query = sqlx::query_as(
+        "SELECT description, string_agg(losses, '. ' ORDER BY purged_at) FROM early_purges
+         WHERE purged_at > now() - interval '1 day' GROUP BY description",
+    );
+    Ok(query.fetch_all(sql).await?)
 }
 
 pub async fn hide_app(sql: &mut PgConnection, id: AppUuid) -> Result<()> {

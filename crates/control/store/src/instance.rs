@@ -1,8 +1,8 @@
-//! The tenants of database instances: which apps use them, and which of them are to be removed.
+//! The tenants of database instances: which apps use them, which of them are lost, and which are to be removed.
 
 use flynn_certificate::Authority;
 use flynn_database::encryption::{decrypt_text, encrypt_text};
-use flynn_types::engine::{Directory, TenantId};
+use flynn_types::engine::{Directory, InstanceName, TenantId};
 use sqlx::{PgConnection, Row as _};
 
 use crate::error::Result;
@@ -15,11 +15,7 @@ pub async fn directory(sql: &mut PgConnection) -> Result<Directory> {
            AND (name !~ '-[0-9a-f]{8}$'
                 OR name IN (SELECT split_part(external_id, '/', 3) FROM resources WHERE deleted_at IS NULL))",
     );
-    let rows = rows
-        .fetch_all(&mut *sql)
-        .await?
-        .into_iter()
-        .filter(|(name, _)| flynn_types::engine::InstanceName::parse(name).is_some());
+    let rows = rows.fetch_all(&mut *sql).await?.into_iter().filter(|(name, _)| InstanceName::parse(name).is_some());
     let instances = rows.map(|(name, apps)| (name, apps.into_iter().collect())).collect();
 
     let apps = sqlx::query_as::<_, (String, String)>(
@@ -79,6 +75,31 @@ pub async fn left_volumes(sql: &mut PgConnection, name: &str) -> Result<Vec<(Str
          WHERE a.name = $1 AND a.deleted_at IS NOT NULL AND a.meta->>'flynn-system-app' = 'true'",
     );
     Ok(rows.bind(name).fetch_all(sql).await?)
+}
+
+/// Includes the deleted resources, because an undeleted one must not come back as an empty database.
+pub async fn mark_tenants_lost(sql: &mut PgConnection, name: InstanceName) -> Result<()> {
+    let insert = sqlx::query(
+        "INSERT INTO lost_tenants SELECT resource_id FROM resources WHERE starts_with(external_id, $1) ON CONFLICT DO NOTHING",
+    );
+    insert.bind(format!("/instances/{name}/")).execute(sql).await?;
+    Ok(())
+}
+
+/// Whether an operator has given up the instance that had this resource's data.
+pub async fn is_lost(sql: &mut PgConnection, resource_id: &str) -> Result<bool> {
+    let query = sqlx::query_scalar("SELECT EXISTS (SELECT FROM lost_tenants WHERE resource_id::text = $1)");
+    Ok(query.bind(resource_id).fetch_one(sql).await?)
+}
+
+/// Returns the ids of all resources for which [`is_lost`] holds.
+pub async fn lost_resources(sql: &mut PgConnection) -> Result<Vec<String>> {
+    Ok(sqlx::query_scalar("SELECT resource_id::text FROM lost_tenants").fetch_all(sql).await?)
+}
+
+pub async fn mark_refilled(sql: &mut PgConnection, resource_id: &str) -> Result<()> {
+    sqlx::query("DELETE FROM lost_tenants WHERE resource_id::text = $1").bind(resource_id).execute(sql).await?;
+    Ok(())
 }
 
 pub async fn delete_dump(sql: &mut PgConnection, external_id: &str) -> Result<()> {

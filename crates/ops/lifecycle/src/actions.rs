@@ -19,7 +19,7 @@ impl Lifecycle {
                 self.host(&peer.host).await?.stop_job(&peer.job).await?;
             }
             Action::Decommission { app, volume } => {
-                self.cluster.controller().await?.decommission_volume(app, volume).await?;
+                self.cluster.controller().await?.decommission_any_volume(app, volume).await?;
             }
             Action::SetTags(tags) => self.set_tags(tags).await?,
             Action::StopJob { host, job } => self.host(host).await?.stop_job(job).await?,

@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Database {
     pub(crate) service: String,
     pub(crate) is_singleton: bool,
+    /// Its single peer keeps no data, and can start on any host.
+    pub(crate) is_cache: bool,
     pub(crate) desired_peers: usize,
     /// The registered peers that have a role, in the order of replication.
     pub(crate) peers: Vec<Peer>,
@@ -82,9 +84,12 @@ impl Database {
             peers.push(Peer { host, job, role, is_ready, is_silent: info.is_none(), position, instance });
         }
 
+        // All jobs of a cache have the same, empty id.
+        let is_cache = state.primary.as_ref().is_some_and(|peer| key.peer(peer).0 == uuid::Uuid::nil().to_string());
         Ok(Self {
             service: service.to_owned(),
             is_singleton: state.singleton,
+            is_cache,
             desired_peers: if state.singleton { 1 } else { MIN_PEERS },
             peers,
         })
@@ -97,6 +102,12 @@ impl Database {
     pub(crate) fn is_writable(&self) -> bool {
         let has = |role| self.peers.iter().any(|peer| peer.role == role && peer.is_ready);
         has(Role::Primary) && (self.is_singleton || has(Role::Sync))
+    }
+
+    /// Returns the best remaining peer if the others cannot take over by themselves: that needs a primary or a sync, and one more.
+    pub(crate) fn stranded_peer(&self) -> Option<&Peer> {
+        let best = self.peers.first().filter(|_| !self.is_singleton)?;
+        (best.role == Role::Async || self.peers.len() == 1).then_some(best)
     }
 
     pub(crate) fn ready_peers(&self) -> usize {

@@ -10,7 +10,7 @@ use flynn_types::error::with_causes;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::plan::{self, Action, Step};
+use crate::plan::{self, Action, Move, Step};
 use crate::presence::Presence;
 use crate::{Lifecycle, LifecycleError, Outcome, Progress, Roster};
 
@@ -138,7 +138,9 @@ impl Driver {
         }
         let mut steps: BTreeMap<_, _> =
             view.hosts.keys().filter_map(|id| Some((id.clone(), plan::drain(&view, id)?))).collect();
-        steps.iter_mut().for_each(|(id, step)| self.note_pause(id, step));
+        for (id, step) in &mut steps {
+            self.note_pause(id, Move::current(id, &view.hosts[id]).is_some(), step);
+        }
         let record = |roster: &mut Roster| {
             // A command that has cleared a failure since the observation starts over.
             let is_current = roster.drains == view.roster.drains;
@@ -180,9 +182,10 @@ impl Driver {
     }
 
     /// Adds the length of a job's pause to the step that ends its move.
-    fn note_pause(&mut self, host: &str, step: &mut Step) {
+    fn note_pause(&mut self, host: &str, is_moving: bool, step: &mut Step) {
         match &step.action {
-            Some(Action::StopJob { .. }) => {
+            // A cache is stopped too, but its restart is no part of a move.
+            Some(Action::StopJob { .. }) if is_moving => {
                 self.paused_at.entry(host.to_owned()).or_insert_with(Instant::now);
             }
             Some(Action::SetTags(change)) if change.host == host => {

@@ -6,6 +6,7 @@
 //! **Invariant:** a job starts on the copy of a volume only once the copy is complete, and never again on its source.
 //! **Invariant:** a database peer leaves, or loses its volume, only while two others take writes.
 //! **Invariant:** silence alone never costs an app its volume: only an operator's removal does.
+//! **Invariant:** a removal gives up only the data that `flynn-inventory` has listed for the operator.
 //!
 //! # The life of a host
 //!
@@ -31,6 +32,9 @@
 //! A volume moves as a copy with a new id. Host tags mark the source and the incomplete copy. Hosts refuse jobs with a
 //! marked volume, and the scheduler waits. Deleting the copy's tag commits the move.
 //!
+//! The volumes of deleted apps and of stopped database servers move in the same way. A cache has no data, so its job is only
+//! stopped, and the scheduler starts the next one elsewhere.
+//!
 //! A removal names the host's Raft node, so a host of the same name can join again with a new node.
 
 #![forbid(unsafe_code)]
@@ -38,6 +42,7 @@
 mod actions;
 mod database;
 mod driver;
+mod inventory;
 mod lifecycle;
 mod patch;
 pub mod patch_api;

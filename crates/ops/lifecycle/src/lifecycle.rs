@@ -7,9 +7,9 @@ use flynn_cluster_client::{Cluster, ClusterError};
 use flynn_discoverd_client::{DiscoverdError, Document};
 use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
-use flynn_types::controller::{ExpandedFormation, VolumeState};
+use flynn_types::controller::ExpandedFormation;
 use flynn_types::discoverd::Instance;
-use flynn_types::engine::{DATABASES, Directory, InstanceName};
+use flynn_types::engine::{DATABASES, Directory, InstanceName, ResourceOptions};
 use flynn_types::host::{ActiveJob, metadata};
 use flynn_types::resource::ResourceType;
 use flynn_types::roster;
@@ -17,6 +17,7 @@ use flynn_types::sirenia::{ClusterState, Role};
 use futures_util::future::join_all;
 
 use crate::database::{self, Database, POSTGRES, Peer};
+use crate::inventory::{Records, is_lasting};
 use crate::view::{Host, Job, Process, View};
 use crate::{Removal, Roster, plan};
 
@@ -106,7 +107,9 @@ impl Lifecycle {
 
     /// Returns the consequences of removing a host now.
     pub async fn removal(&self, host: &str) -> Result<Removal, LifecycleError> {
-        Ok(plan::removal(&self.observe().await?, host))
+        let mut view = self.observe().await?;
+        self.assign_roles(&mut view.inventory).await?;
+        Ok(plan::removal(&view, host))
     }
 
     /// Returns for each host the number of stored files that have their last copy there, once `without` is gone.
@@ -206,19 +209,26 @@ impl Lifecycle {
 
     pub(crate) async fn observe(&self) -> Result<View, LifecycleError> {
         let controller = self.cluster.controller().await?;
-        let apps: BTreeMap<_, _> = controller.apps().await?.into_iter().map(|app| (app.id, app.name)).collect();
+        let mut records = Records::read(&controller).await?;
+        // An earlier controller cannot decommission the volume of a deleted app. A removal still lists that volume.
+        let known_apps = records.data.apps.iter().filter(|app| app.deleted_at.is_none() || !records.is_partial);
+        let apps: BTreeMap<_, _> = known_apps.map(|app| (app.id.clone(), app.name.clone())).collect();
+
         let processes: Vec<_> = controller.active_formations().await?.iter().flat_map(processes).collect();
         // Before the hosts' lists, so that a recorded volume that they lack is really missing.
         let mut volumes = controller.volume_list().await?;
-        volumes.retain(|volume| {
-            let is_lasting = volume.state == VolumeState::Created && !volume.delete_on_stop;
-            is_lasting && !volume.job_type.is_empty() && apps.contains_key(&volume.app_id)
-        });
+        volumes.retain(|volume| is_lasting(volume) && !volume.job_type.is_empty() && apps.contains_key(&volume.app_id));
         let hosts = self.cluster.hosts().await?.into_iter().map(async |host| {
             let observed = tokio::time::timeout(QUERY_TIMEOUT, Self::observe_host(&host)).await.ok()?.ok()?;
             Some((host.id.to_string(), observed))
         });
-        let hosts = join_all(hosts).await.into_iter().flatten().collect();
+        let hosts: BTreeMap<String, Host> = join_all(hosts).await.into_iter().flatten().collect();
+
+        // A host that was set up again has its name, but not its volumes.
+        for volume in &mut records.data.volumes {
+            volume.is_destroyed |= hosts.get(&volume.host).is_some_and(|host| !host.has_volume(&volume.id));
+        }
+
         let mut databases: Vec<Database> = Vec::new();
         for process in &processes {
             let Some(service) = &process.database else { continue };
@@ -231,7 +241,8 @@ impl Lifecycle {
                 }
             }
         }
-        Ok(View { roster: self.roster().await?, hosts, apps, processes, volumes, databases })
+        let inventory = records.join();
+        Ok(View { roster: self.roster().await?, hosts, apps, processes, volumes, databases, inventory })
     }
 
     async fn observe_host(host: &flynn_cluster_client::Host) -> Result<Host, ClientError> {
@@ -272,12 +283,15 @@ fn processes(formation: &ExpandedFormation) -> Vec<Process> {
     let process = |(kind, count): (&String, &i64)| {
         let process = release.processes.get(kind)?;
         let is_database = release.env.get("SIRENIA_PROCESS") == Some(kind) && !process.service.is_empty();
+        let is_cache =
+            is_database && InstanceName::of(app).is_some_and(|name| ResourceOptions::of_instance(name, release).cache);
         Some(Process {
             app: app.id.clone(),
             kind: kind.clone(),
             count: usize::try_from(*count).ok().filter(|count| *count > 0)?,
             is_omni: process.omni,
-            database: is_database.then(|| process.service.clone()),
+            database: (is_database && !is_cache).then(|| process.service.clone()),
+            is_cache,
             tags: formation.tags.get(kind).cloned().unwrap_or_default(),
             memory_bytes: process.resources.limit(ResourceType::Memory).unwrap_or_default(),
         })

@@ -6,7 +6,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use flynn_inventory::{Hosts, Loss};
 use flynn_types::controller::Volume;
+use flynn_types::roster::SNAPSHOT_OF;
 use flynn_types::sirenia::Role;
 
 pub(crate) use moves::{Move, abandoned_copy};
@@ -60,8 +62,10 @@ pub struct Removal {
     pub obstacle: Option<String>,
     /// Why the other hosts cannot do without this one.
     pub shortage: Option<String>,
-    /// The volumes whose data no other host has.
+    /// One line for each volume and database whose data, or newest data, no other host has.
     pub losses: Vec<String>,
+    /// The host stores the newest good copy of some volume or database.
+    pub has_newest_backups: bool,
     /// The other hosts that respond.
     pub remaining_hosts: usize,
 }
@@ -102,6 +106,7 @@ pub(crate) fn drain(view: &View, id: &str) -> Option<Step> {
     let step = step.or_else(|| databases(view).find_map(|(database, process)| drain_peer(view, id, database, process)));
     // A job that fits nowhere is named before any job is paused.
     let step = step.or_else(|| host.jobs.iter().find_map(|job| check_room(view, job)));
+    let step = step.or_else(|| host.jobs.iter().find_map(|job| restart_cache(view, id, job)));
     let step = step.or_else(|| moves::begin(view, id)).or_else(|| host.jobs.iter().find_map(|job| wait_for(view, job)));
     Some(step.unwrap_or_else(|| {
         let staying = view.databases.iter().filter(|database| database.peer_on(id).is_some());
@@ -120,7 +125,7 @@ pub(crate) fn drain_obstacle(view: &View, id: &str) -> Option<String> {
 
     for (database, process) in databases(&view) {
         let service = &database.service;
-        if database.peer_on(id).is_none() {
+        if database.peer_on(id).is_none() || (database.is_singleton && view.is_temporary(database)) {
             continue;
         }
         if database.is_singleton {
@@ -172,8 +177,14 @@ fn has_free_host(view: &View, database: &Database, process: &Process) -> bool {
 }
 
 fn can_replace_missing_peer(view: &View, database: &Database, process: &Process) -> bool {
-    let lacks_peer = !database.is_singleton && database.is_writable() && database.peers.len() < process.count;
-    lacks_peer && has_free_host(view, database, process)
+    let lacks_peer = database.is_writable() && database.peers.len() < process.count;
+    // A promoted peer is a singleton until all of its new peers have started, and each of those needs a host.
+    let has_room = if database.is_singleton {
+        view.hosts_for(Some(process)).count() >= process.count
+    } else {
+        has_free_host(view, database, process)
+    };
+    lacks_peer && has_room
 }
 
 fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> Option<Step> {
@@ -181,6 +192,9 @@ fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> 
     let mut volumes = view.volumes.iter().filter(|volume| volume.host_id == id && is_of(volume, process)).peekable();
     volumes.peek()?;
     if database.is_singleton && database.peer_on(id).is_some() {
+        if view.is_temporary(database) {
+            return Some(Step::wait(&format!("the temporary database server {service} still runs")));
+        }
         let reason = format!("{service} has no other peer: type flynn cluster scale-out first");
         return Some(Step::end(Outcome::Blocked, reason));
     }
@@ -225,6 +239,12 @@ fn check_room(view: &View, job: &Job) -> Option<Step> {
     has_no_room.then(|| Step::end(Outcome::Blocked, reason()))
 }
 
+fn restart_cache(view: &View, host: &str, job: &Job) -> Option<Step> {
+    view.process(&job.app, &job.kind).filter(|process| process.is_cache)?;
+    let text = format!("the cache {} restarts on another host, without its keys", view.name(&job.app, &job.kind));
+    Some(Step::act(text, Action::StopJob { host: host.to_owned(), job: job.id.clone() }))
+}
+
 fn wait_for(view: &View, job: &Job) -> Option<Step> {
     if job.kind.is_empty() {
         return Some(Step::wait(&format!("the one-off job {0} still runs; flynn-host stop {0} ends it", job.id)));
@@ -249,7 +269,8 @@ pub(crate) fn replace_gone(view: &View) -> Option<Step> {
     // The job of an omni type can run nowhere else, so it starts afresh on a host that has returned with an empty disk.
     let is_replaceable = |volume: &&Volume| {
         let is_wiped = view.hosts.get(&volume.host_id).is_some_and(|host| !host.has_volume(&volume.id));
-        (absences.is_removed(&volume.host_id) || is_wiped && !view.is_only_copy(volume)) && !is_peers(volume)
+        let is_omni = view.process(&volume.app_id, &volume.job_type).is_some_and(|process| process.is_omni);
+        (absences.is_removed(&volume.host_id) || is_wiped && is_omni) && !is_peers(volume)
     };
     let volume = of_peer.or_else(|| view.live_volumes().find(is_replaceable))?;
     let name = view.name(&volume.app_id, &volume.job_type);
@@ -262,19 +283,39 @@ pub(crate) fn removal(view: &View, id: &str) -> Removal {
         None => is_running.then(|| "it is not drained".to_owned()),
         Some(Step { progress, .. }) => (progress.outcome != Outcome::Done).then_some(progress.text),
     };
-    let lost = view.live_volumes().filter(|volume| volume.host_id == id && view.is_only_copy(volume));
-    let describe = |volume: &Volume| {
-        format!("the volume {} of {} ({})", volume.path, view.name(&volume.app_id, &volume.job_type), volume.id)
-    };
+
+    let leaving = Hosts::from([id]);
+    let absent = view.roster.absences.absent.keys().map(String::as_str).collect();
+    let mut losses: Vec<String> = view.inventory.loss(&leaving, &absent).iter().map(Loss::to_string).collect();
+    losses.extend(lost_snapshots(view, id));
+
     let remaining_hosts =
         view.hosts.keys().filter(|host| *host != id && !view.roster.absences.is_removed(host)).count();
     Removal {
         is_running,
         obstacle,
         shortage: shortage(view, id, remaining_hosts),
-        losses: lost.map(describe).collect(),
+        losses,
+        has_newest_backups: view.inventory.has_newest_copies_on(&leaving),
         remaining_hosts,
     }
+}
+
+/// A drain leaves the snapshots of a volume behind. Only their host knows them, so those of a dead host are not listed.
+fn lost_snapshots(view: &View, id: &str) -> Vec<String> {
+    let Some(host) = view.hosts.get(id) else { return Vec::new() };
+
+    let mut lines = Vec::new();
+    for volume in view.inventory.volumes.iter().filter(|volume| volume.host == id) {
+        let item = &volume.item;
+        let count = host.volumes.iter().filter(|info| info.meta.get(SNAPSHOT_OF) == Some(&item.id)).count();
+        if count > 0 {
+            let owner = item.owners().join(", ");
+            lines
+                .push(format!("{owner}: the snapshots of the volume {} of {} ({count})", volume.path, volume.job_type));
+        }
+    }
+    lines
 }
 
 fn shortage(view: &View, id: &str, remaining_hosts: usize) -> Option<String> {

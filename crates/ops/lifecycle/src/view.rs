@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flynn_inventory::Inventory;
 use flynn_types::controller::Volume;
 use flynn_types::host::VolumeInfo;
 
@@ -16,9 +17,11 @@ pub(crate) struct View {
     /// The names of apps by id.
     pub(crate) apps: BTreeMap<String, String>,
     pub(crate) processes: Vec<Process>,
-    /// The controller's records of the apps' lasting volumes.
+    /// The controller's records of the lasting volumes that a plan may move or give up.
     pub(crate) volumes: Vec<Volume>,
     pub(crate) databases: Vec<Database>,
+    /// Only a removal needs the roles of its replicas, and asks for them.
+    pub(crate) inventory: Inventory,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -48,8 +51,10 @@ pub(crate) struct Process {
     pub(crate) kind: String,
     pub(crate) count: usize,
     pub(crate) is_omni: bool,
-    /// The service of its peers, if it is a database.
+    /// The service of its peers, if it is a database that keeps its data.
     pub(crate) database: Option<String>,
+    /// The scheduler takes a cache for a database, and therefore never moves it.
+    pub(crate) is_cache: bool,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) memory_bytes: i64,
 }
@@ -90,10 +95,31 @@ impl View {
         self.volumes.iter().filter(|volume| volume.decommissioned_at.is_none())
     }
 
-    /// Whether a volume has the only copy of its data. Databases and the blob store replicate theirs, and an omni type has
-    /// a volume on each host.
-    pub(crate) fn is_only_copy(&self, volume: &Volume) -> bool {
-        self.process(&volume.app_id, &volume.job_type)
-            .is_none_or(|process| !process.is_omni && process.database.is_none())
+    /// Returns the hosts that could take a copy of a volume. Two replicas of a database server never share a host.
+    pub(crate) fn targets_for<'a>(&'a self, volume: &Volume) -> impl Iterator<Item = &'a str> {
+        let server = self.inventory.server_with_volume(&volume.id);
+        let hosts = self.hosts_for(self.process(&volume.app_id, &volume.job_type));
+        hosts.filter(move |host| server.is_none_or(|server| server.replica_on(host).is_none()))
+    }
+
+    /// Whether a drain has to copy this volume to another host.
+    pub(crate) fn must_copy(&self, volume: &Volume) -> bool {
+        // A running database replicates its data, and an omni type has a volume on each host.
+        if let Some(process) = self.process(&volume.app_id, &volume.job_type) {
+            return !process.is_omni && process.database.is_none();
+        }
+
+        match self.inventory.server_with_volume(&volume.id) {
+            // A stopped server without any tenant is being deleted.
+            Some(server) if server.is_dedicated && server.tenants.is_empty() => false,
+            // Like a running peer, a stopped one stays if all hosts have one.
+            Some(server) => server.replicas.len() == 1 || self.targets_for(volume).next().is_some(),
+            None => true,
+        }
+    }
+
+    /// Whether a database server is about to stop: it proves a backup, or its resource has just been deleted.
+    pub(crate) fn is_temporary(&self, database: &Database) -> bool {
+        self.inventory.server(&database.service).is_some_and(|server| server.is_unused())
     }
 }

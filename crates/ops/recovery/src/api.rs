@@ -10,13 +10,16 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Json, Router};
+use chrono::Utc;
 use flynn_discoverd::Discoverd;
 use flynn_durable::AtomicFile;
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
+use flynn_inventory::Server;
 use flynn_membership::Membership;
 use flynn_types::error::ApiError;
 use flynn_types::sirenia::ClusterState;
+use flynn_types::time::GoTime;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -40,6 +43,16 @@ struct Record {
     /// This host's Raft node before the recovery.
     old_node: u64,
     lost_nodes: BTreeMap<u64, String>,
+    #[serde(default)]
+    before: Option<Before>,
+}
+
+/// The facts that a recovery overwrites. A recovery that is continued needs them to name the same losses.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Before {
+    pub(crate) at: GoTime,
+    /// The state of each database server, by its name.
+    pub(crate) servers: BTreeMap<String, ClusterState>,
 }
 
 /// The cluster as this host last knew it. It comes from the host's own disk, because discovery has no leader.
@@ -52,6 +65,9 @@ pub(crate) struct Situation {
     pub(crate) controller_database: Option<String>,
     /// `None` if the blob store keeps its files in a bucket or in its database.
     pub(crate) blobstore_database: Option<String>,
+    /// A daemon of an earlier release leaves this out.
+    #[serde(default)]
+    pub(crate) before: Option<Before>,
 }
 
 fn endpoints() -> Endpoints<Arc<Daemon>> {
@@ -117,7 +133,18 @@ impl Daemon {
                 "the host at {address} still responds. Only one host can be the survivor: shut the others down first"
             )));
         }
-        Ok(Record { old_node, lost_nodes })
+        let before = Before { at: Utc::now().into(), servers: self.server_states() };
+        Ok(Record { old_node, lost_nodes, before: Some(before) })
+    }
+
+    fn server_states(&self) -> BTreeMap<String, ClusterState> {
+        let registry = self.discoverd.registry();
+        let mut states = BTreeMap::new();
+        for name in registry.service_names().into_iter().filter(|name| Server::named(name).is_some()) {
+            let state = registry.meta(&name).and_then(|meta| ClusterState::from_meta(&meta).ok()?);
+            states.extend(state.map(|state| (name, state)));
+        }
+        states
     }
 
     fn database_of(&self, service: &str) -> Option<String> {
@@ -137,6 +164,7 @@ async fn situation(State(daemon): State<Arc<Daemon>>) -> Result<Json<Situation>,
         database: daemon.discoverd.registry().meta("postgres").and_then(|meta| meta.parse().ok()?),
         controller_database: daemon.database_of("controller"),
         blobstore_database: daemon.database_of("blobstore"),
+        before: record.before,
     }))
 }
 

@@ -4,16 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
+use flynn_inventory::{Extent, Hosts, Inventory};
 use sqlx::PgConnection;
-
-/// Jobs of the platform replicate their volumes.
-const VOLUMES: &str = "SELECT apps.name, format('the volume %s of %s on %s; the job starts with an empty volume', path, job_type, host_id)
-    FROM volumes JOIN apps USING (app_id)
-    WHERE host_id = ANY ($1) AND state = 'created' AND NOT delete_on_stop
-        AND (decommissioned_at IS NULL OR decommissioned_at > now() - make_interval(secs => $2))
-        AND apps.deleted_at IS NULL AND apps.name NOT IN ('postgres', 'blobstore')";
 
 /// The common start of the names of a git repository's files, and of a layer and its description.
 const GROUP_PATTERN: &str = "^/repos/.{36}|^.*/layers/[^.]*";
@@ -47,24 +40,23 @@ pub struct Losses {
     by_app: BTreeMap<String, BTreeSet<String>>,
     /// The names of the blob store's files that cannot be used any more.
     pub(crate) files: Vec<String>,
+    /// The database servers of which the survivor has no peer.
+    servers: Vec<String>,
 }
 
 impl Losses {
-    /// Also lists the volumes that the cluster has given up within `recent`, as it does during the recovery.
-    pub(crate) async fn find_volumes(
-        &mut self,
-        controller: &mut PgConnection,
-        lost_hosts: &BTreeSet<&str>,
-        recent: Duration,
-    ) -> sqlx::Result<()> {
-        self.add(
-            sqlx::query_as(VOLUMES)
-                .bind(Vec::from_iter(lost_hosts.clone()))
-                .bind(recent.as_secs_f64())
-                .fetch_all(controller)
-                .await?,
-        );
-        Ok(())
+    /// Finds the volumes and the databases.
+    pub(crate) fn find_data(&mut self, inventory: &Inventory, lost_hosts: &Hosts<'_>) {
+        for loss in inventory.loss(lost_hosts, &Hosts::new()) {
+            let copy = loss.copy.map(|copy| format!("; {copy}")).unwrap_or_default();
+            self.by_app.entry(loss.owner).or_default().insert(loss.description + &copy);
+        }
+
+        for server in inventory.servers.iter().filter(|server| !server.replicas.is_empty() && !server.is_unused()) {
+            if server.extent(|host| lost_hosts.contains(host)) == Some(Extent::Everything) {
+                self.servers.push(server.name.clone());
+            }
+        }
     }
 
     pub(crate) async fn find_code(
@@ -83,12 +75,6 @@ impl Losses {
         Ok(())
     }
 
-    pub(crate) async fn find_databases(&mut self, controller: &mut PgConnection) -> sqlx::Result<()> {
-        let apps = flynn_database::owners::by_role(controller).await?.into_values().flat_map(|owner| owner.apps);
-        self.add(apps.map(|app| (app, "perhaps the latest rows of its database".to_owned())).collect());
-        Ok(())
-    }
-
     fn add(&mut self, losses: Vec<(String, String)>) {
         for (app, loss) in losses {
             self.by_app.entry(app).or_default().insert(loss);
@@ -99,13 +85,17 @@ impl Losses {
 impl fmt::Display for Losses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.by_app.is_empty() {
-            return writeln!(f, "No app loses code, volumes or rows.");
+            writeln!(f, "No app loses code, volumes or rows.")?;
+        } else {
+            writeln!(f, "These apps lose data. Jobs that used a volume start with an empty one.")?;
         }
-        writeln!(f, "These apps lose data:")?;
         for (app, losses) in &self.by_app {
             for loss in losses {
                 writeln!(f, "  {app}: {loss}")?;
             }
+        }
+        for server in &self.servers {
+            writeln!(f, "{server} stays down. After the recovery, flynn-host status says how to replace it.")?;
         }
         Ok(())
     }

@@ -6,13 +6,13 @@ use anyhow::{Context as _, ensure};
 use axum::http::Method;
 use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{JobState, Release};
-use flynn_types::discoverd::ServiceMeta;
 use flynn_types::roster::Absence;
 use flynn_types::sirenia::ClusterState;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::api::PATH;
+use crate::lost_server::make_only_peer;
 use crate::survivor::POSTGRES;
 use crate::{Losses, Survivor};
 
@@ -121,12 +121,7 @@ impl Survivor {
         let state = document.read().await?.context("the database has no state")?;
         if !state.value.singleton {
             let (_, peer) = self.own_peer(&state.value).context("the database's state has no peer on this host")?;
-            let alone = flynn_sirenia::continue_alone(&state.value, peer.clone(), chrono::Utc::now().into());
-
-            // Clients find the primary as the service's leader. A peer appoints itself only when it changes the state.
-            let data = Some(serde_json::value::to_raw_value(&alone)?);
-            let meta = ServiceMeta { data, index: state.index, leader_id: peer.id.clone() };
-            self.cluster.discoverd.set_meta(service, &meta).await?;
+            make_only_peer(&self.cluster, service, (state.index, &state.value), peer).await?;
         }
         Ok(())
     }
@@ -175,7 +170,7 @@ impl Survivor {
 }
 
 /// Each step depends on components that are still noticing the previous one.
-async fn retry<T>(step: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub(crate) async fn retry<T>(step: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         match step().await {

@@ -1,19 +1,22 @@
 //! The surviving host, as the command sees it.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use chrono::Utc;
 use flynn_cluster_client::Cluster;
 use flynn_host_client::Client as HostClient;
+use flynn_inventory::{Inventory, Server, host_of, members};
 use flynn_types::discoverd::Instance;
 use flynn_types::host::metadata;
 use flynn_types::sirenia::{ClusterState, Role};
+use flynn_types::time::GoTime;
 use sqlx::PgConnection;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::Losses;
-use crate::api::{PATH, Situation};
+use crate::api::{Before, PATH, Situation};
 
 pub(crate) const POSTGRES: &str = "postgres";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,7 +27,7 @@ pub struct Survivor {
     pub(crate) api: flynn_http::Client,
     pub(crate) situation: Situation,
     pub(crate) host: HostClient,
-    inspected_at: Instant,
+    before: Before,
 }
 
 impl Survivor {
@@ -33,9 +36,14 @@ impl Survivor {
         let host = cluster.host_client(address)?;
         let id = host.status().await.context("this host's daemon must be running")?.id;
         let api = cluster.host_api(address, "").with_timeout(REQUEST_TIMEOUT);
-        let situation = api.get_json(PATH).await?;
+        let mut situation: Situation = api.get_json(PATH).await?;
 
-        let survivor = Self { id, cluster, api, situation, host, inspected_at: Instant::now() };
+        // An earlier daemon knows only the state of the platform's server. All other replicas then count as outdated.
+        let before = situation.before.take().unwrap_or_else(|| {
+            let servers = situation.database.clone().map(|state| (POSTGRES.to_owned(), state));
+            Before { at: GoTime::from(Utc::now()), servers: servers.into_iter().collect() }
+        });
+        let survivor = Self { id, cluster, api, situation, host, before };
         ensure!(
             survivor.database_role().is_some(),
             "this host has no copy of the database: recover on a host that has one, or use flynn-host bootstrap --from-backup on new hosts"
@@ -56,30 +64,24 @@ impl Survivor {
         self.own_peer(self.situation.database.as_ref()?).map(|(role, _)| role)
     }
 
-    /// The primary and the sync have every commit that was acknowledged.
-    fn has_all_rows(&self) -> bool {
-        matches!(self.database_role(), Some(Role::Primary | Role::Sync))
-    }
-
     pub(crate) fn own_peer<'a>(&self, state: &'a ClusterState) -> Option<(Role, &'a Instance)> {
-        let roles = [
-            (Role::Primary, state.primary.as_slice()),
-            (Role::Sync, state.sync.as_slice()),
-            (Role::Async, &state.asyncs),
-            (Role::Deposed, &state.deposed),
-        ];
-        roles.into_iter().find_map(|(role, peers)| Some((role, peers.iter().find(|peer| self.runs(peer))?)))
+        members(state).into_iter().find(|(_, peer)| self.runs(peer))
     }
 
     pub(crate) fn runs(&self, instance: &Instance) -> bool {
-        instance.meta.get("FLYNN_JOB_ID").is_some_and(|job| job.split('-').next() == Some(&self.id))
+        host_of(instance) == self.id
     }
 
-    /// Returns one line for each kind of data that this host has.
+    /// Returns one line for each database peer and each volume that this host has.
     pub async fn describe_holdings(&self) -> anyhow::Result<Vec<String>> {
-        let role = self.database_role().unwrap_or_default();
-        let rows = if self.has_all_rows() { "every acknowledged row" } else { "the rows that had reached it" };
-        let mut lines = vec![format!("the {role} of {POSTGRES}, with {rows}")];
+        // While the platform's database is stopped, the lines only lack the names of apps.
+        let inventory = self.inventory().await.unwrap_or_default();
+
+        let mut lines = Vec::new();
+        for (name, state) in &self.before.servers {
+            let server = inventory.server(name).cloned().or_else(|| Server::of_state(name, state));
+            lines.extend(server.and_then(|server| describe_peer(&server, &self.id)));
+        }
 
         let mut volumes = BTreeSet::new();
         for job in self.host.jobs(false).await?.into_values().map(|active| active.job) {
@@ -98,18 +100,36 @@ impl Survivor {
 
     /// Fails while this host's database is stopped. After a reboot, it starts only once discovery has a leader again.
     pub async fn losses(&self) -> anyhow::Result<Losses> {
-        let name = self.situation.controller_database.as_ref().context("no controller has named its database")?;
-        let mut controller = self.connect(name).await?;
         let mut losses = Losses::default();
+        losses.find_data(&self.inventory().await?, &self.lost_hosts());
 
-        losses.find_volumes(&mut controller, &self.lost_hosts(), self.inspected_at.elapsed()).await?;
         if let Some(name) = &self.situation.blobstore_database {
+            let mut controller = self.connect_to_controller().await?;
             losses.find_code(&mut controller, &mut self.connect(name).await?, &self.lost_hosts()).await?;
         }
-        if !self.has_all_rows() {
-            losses.find_databases(&mut controller).await?;
-        }
         Ok(losses)
+    }
+
+    /// Returns the inventory as it was before the recovery.
+    async fn inventory(&self) -> anyhow::Result<Inventory> {
+        let mut records = flynn_database::inventory::read(&mut self.connect_to_controller().await?).await?;
+
+        // The cluster gives up the volumes of the lost hosts during the recovery.
+        for volume in &mut records.volumes {
+            volume.decommissioned_at.take_if(|at| *at > self.before.at);
+        }
+
+        let mut inventory = Inventory::new(&records);
+        for server in &mut inventory.servers {
+            if let Some(state) = self.before.servers.get(&server.name) {
+                server.assign_roles(state, &[]);
+            }
+        }
+        Ok(inventory)
+    }
+
+    async fn connect_to_controller(&self) -> anyhow::Result<PgConnection> {
+        self.connect(self.situation.controller_database.as_ref().context("no controller has named its database")?).await
     }
 
     async fn connect(&self, database: &str) -> anyhow::Result<PgConnection> {
@@ -127,4 +147,24 @@ impl Survivor {
         let options = options.username("flynn").password(password).database(database);
         Ok(tokio::time::timeout(REQUEST_TIMEOUT, flynn_database::connect(&options)).await??)
     }
+}
+
+/// Describes the peer of a server on this host as if all other hosts were gone.
+fn describe_peer(server: &Server, host: &str) -> Option<String> {
+    let role = match server.replica_on(host)?.role {
+        Role::Unknown => "a peer".to_owned(),
+        Role::Deposed => "a former primary".to_owned(),
+        role => format!("the {role}"),
+    };
+    let rows = match server.extent(|other| other != host) {
+        None => "every acknowledged row",
+        Some(_) => "the rows that had reached it",
+    };
+
+    let mut line = format!("{role} of {}, with {rows}", server.name);
+    let apps: BTreeSet<String> = server.tenants.iter().flat_map(|tenant| tenant.owners()).collect();
+    if !apps.is_empty() {
+        line += &format!(" (used by {})", Vec::from_iter(apps).join(", "));
+    }
+    Some(line)
 }

@@ -8,7 +8,7 @@ use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
 use flynn_scenarios::{
     CHANGE_TIMEOUT, Node, Platform, User, block_on, busybox, server, subnets, under_load, while_writing,
 };
-use flynn_types::controller::{App, JobState};
+use flynn_types::controller::{App, JobState, Release};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -182,16 +182,50 @@ impl Operator<'_> {
         self.host(lost).launch_daemon().unwrap();
         wait_until_retired(self.host(lost));
 
-        let host = self.a_host_is_drained_and_removed();
+        let host = self.host_with_peer();
+        self.a_host_is_drained_and_removed(host);
         host.output(["flynn-host", "init"]).unwrap();
         host.restart_daemon().unwrap();
         self.wait_for_state(self.index_of(&host.id()), "active");
     }
 
-    /// Removes a host with a database peer from a cluster of four, and returns it.
-    fn a_host_is_drained_and_removed(&self) -> Host<'_> {
-        let host = self.host(*self.peers().iter().find(|host| **host != 0).unwrap());
-        self.run(&format!("flynn-host drain {}", host.id()));
+    /// Returns another host than the first one.
+    fn host_with_peer(&self) -> Host<'_> {
+        self.host(*self.peers().iter().find(|host| **host != 0).unwrap())
+    }
+
+    /// Puts a cache and the volume of the deleted app `archive` on this host. Returns the name of the cache's server.
+    fn leave_data_on(&self, host: Host<'_>) -> String {
+        let id = host.id();
+        self.repository.run(&format!("flynn-host tags set {id} shelf=true"));
+
+        create_app(self.platform, "archive", DIARY, json!([{"path": "/data"}]));
+        self.repository.run("flynn -a archive scale web=1,shelf=true");
+        self.platform.wait_for_response("archive", "start", CHANGE_TIMEOUT).unwrap();
+        self.repository.run("flynn -a archive delete -y");
+
+        self.repository.run("flynn create -r '' sessions; flynn -a sessions resource add redis --cache");
+        let cache = self.repository.run("flynn -a sessions env get FLYNN_REDIS").trim().to_owned();
+        self.repository.run(&format!("flynn -a {cache} scale valkey=1,shelf=true"));
+        self.wait_for_cache(&cache, |host| host == id);
+
+        // Both can then move to the fourth host only.
+        self.repository.run("flynn-host tags set host4 shelf=true");
+        cache
+    }
+
+    fn wait_for_cache(&self, cache: &str, is_expected: impl Fn(&str) -> bool) {
+        let started = wait_until(CHANGE_TIMEOUT, "the cache has moved", || {
+            let primary = self.platform.instance(cache)?.primary.ok_or("the cache has no primary")?;
+            let host = self.host(self.platform.host_of(&primary)).id();
+            if is_expected(&host) { Ok(()) } else { Err(host) }
+        });
+        started.unwrap();
+    }
+
+    /// Removes a host with a database peer from a cluster of four. Returns the output of the drain.
+    fn a_host_is_drained_and_removed(&self, host: Host<'_>) -> String {
+        let output = self.run(&format!("flynn-host drain {}", host.id()));
         self.run(&format!("flynn-host remove {}", host.id()));
         wait_until_retired(host);
         let counts = wait_until(CHANGE_TIMEOUT, "three hosts have a vote and a subnet", || {
@@ -200,7 +234,7 @@ impl Operator<'_> {
             if counts == (3, 3) { Ok(()) } else { Err(counts) }
         });
         counts.unwrap();
-        host
+        output
     }
 }
 
@@ -224,7 +258,7 @@ fn first_of_five_hosts() -> Platform {
     let args = args.as_flattened().iter().map(|word| (*word).to_owned()).collect();
     let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
     let options = ClusterOptions { hosts: 5, daemon, start_daemons: false, ..ClusterOptions::default() };
-    let mut platform = Platform::on(Cluster::up(options).unwrap()).unwrap();
+    let mut platform = Platform::on(Cluster::up(options).unwrap()).unwrap().with_engines(&["valkey"]).unwrap();
     platform.client_delay = Duration::from_millis(100);
     platform.cluster.hosts().skip(1).for_each(|host| host.kill().unwrap());
     platform.cluster.start_daemons().unwrap();
@@ -232,12 +266,17 @@ fn first_of_five_hosts() -> Platform {
     platform
 }
 
-fn start_app(platform: &Platform, name: &str, script: &str, volumes: Value, jobs: usize) -> App {
+fn create_app(platform: &Platform, name: &str, script: &str, volumes: Value) -> (App, Release) {
     let app = platform.create_app(name).unwrap();
     let mut web = Platform::web(&app, script);
     web["volumes"] = volumes;
     let release = platform.release_of(&app, busybox(), web).unwrap();
     platform.set_release(&app, &release).unwrap();
+    (app, release)
+}
+
+fn start_app(platform: &Platform, name: &str, script: &str, volumes: Value, jobs: usize) -> App {
+    let (app, release) = create_app(platform, name, script, volumes);
     platform.scale(&app, &release, "web", jobs).unwrap();
     app
 }
@@ -263,7 +302,12 @@ fn a_single_host_grows_to_four_and_one_is_drained_and_removed_without_a_failed_r
         under_load(&platform, "shop", || {
             operator.one_host_becomes_three();
             operator.join(3);
-            operator.a_host_is_drained_and_removed();
+            let host = operator.host_with_peer();
+            let cache = operator.leave_data_on(host);
+
+            let output = operator.a_host_is_drained_and_removed(host);
+            assert_contains(&output, &["archive.web has moved to host4"]);
+            operator.wait_for_cache(&cache, |host| host == "host4");
             writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
         })
     });
@@ -272,6 +316,8 @@ fn a_single_host_grows_to_four_and_one_is_drained_and_removed_without_a_failed_r
     assert!(load.failed.is_empty(), "{:?}", load.failed);
     assert!(operator.peers().contains(&3));
     assert_eq!(operator.diary(), (0, 1));
+    assert_contains(&operator.run("flynn undelete archive; flynn -a sessions redis redis-cli SET n 1"), &["OK"]);
+    platform.wait_for_response("archive", "start\nstart", CHANGE_TIMEOUT).unwrap();
     platform.wait_for_response("site", "pushed", CHANGE_TIMEOUT).unwrap();
     platform.cluster.down().unwrap();
 }

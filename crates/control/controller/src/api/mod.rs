@@ -11,6 +11,7 @@ mod environment;
 mod event;
 mod formation;
 mod history;
+mod inventory;
 mod job;
 mod managed_certificate;
 mod network;
@@ -56,6 +57,7 @@ pub fn endpoints() -> Endpoints {
         .merge(formation::endpoints())
         .merge(job::endpoints())
         .merge(history::endpoints())
+        .merge(inventory::endpoints())
         .merge(schedule::endpoints())
         .merge(managed_certificate::endpoints())
         .merge(network::endpoints())

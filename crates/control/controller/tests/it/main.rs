@@ -10,6 +10,7 @@ mod events;
 mod formations;
 mod go_client;
 mod hosts;
+mod inventory;
 mod jobs;
 mod names;
 mod openapi;

@@ -35,7 +35,11 @@ pub(super) async fn to_copy(api: &ApiState, attempt: &Attempt, mut notes: Notes)
     let mut own = OwnVariables::of(change.sql(), &app, &old).await?;
     let redirected = redirect(&mut own, &new);
     let former_name = resources::replace(&mut change, &app, &old, &new.id).await?;
-    let mut messages = vec![copy::describe_old_copy(&old, &former_name, own.names())];
+    let mut messages = if store::instance::is_lost(change.sql(), &old.resource.id).await? {
+        vec![describe_lost_original(&old, &former_name)]
+    } else {
+        vec![copy::describe_old_copy(&old, &former_name, own.names())]
+    };
     messages
         .extend(redirected.map(|names| format!("These variables of yours now lead to the restored copy: {names}.")));
 
@@ -52,6 +56,14 @@ pub(super) async fn to_copy(api: &ApiState, attempt: &Attempt, mut notes: Notes)
     // The hosts' firewalls must let the app reach its new server.
     api.wakeups.instances.wake();
     Ok(())
+}
+
+fn describe_lost_original(old: &ResourceAttachment, former_name: &str) -> String {
+    format!(
+        "The lost resource stays attached as {former_name}, so that you can restore it again. \
+         `flynn resource remove {} {former_name}` removes it.",
+        old.provider_name
+    )
 }
 
 /// Points the app's own URLs at the copy, and returns their names.

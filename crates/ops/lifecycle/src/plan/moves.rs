@@ -27,20 +27,27 @@ pub(crate) struct Move {
 /// Returns the first step of the next move, if the host has volumes that need one.
 pub(super) fn begin(view: &View, source: &str) -> Option<Step> {
     let is_here = |volume: &&Volume| volume.host_id == source && view.hosts[source].has_volume(&volume.id);
-    let first = view.live_volumes().filter(is_here).find(|volume| view.is_only_copy(volume))?;
+    let first = view.live_volumes().filter(is_here).find(|volume| view.must_copy(volume))?;
     let of_type = || view.live_volumes().filter(|it| it.app_id == first.app_id && it.job_type == first.job_type);
     let name = view.name(&first.app_id, &first.job_type);
+    // A deleted app gets its formation back when it is undeleted, and that formation may ask for tags of the source.
+    let is_stopped = view.process(&first.app_id, &first.job_type).is_none();
     let load = |host: &&str| {
         let is_there = |volume: &&Volume| volume.host_id == *host;
-        (of_type().filter(is_there).count(), view.live_volumes().filter(is_there).count())
+        let missing_tags = if is_stopped { count_missing_tags(&view.hosts[source], &view.hosts[*host]) } else { 0 };
+        (missing_tags, of_type().filter(is_there).count(), view.live_volumes().filter(is_there).count())
     };
-    let Some(target) = view.hosts_for(view.process(&first.app_id, &first.job_type)).min_by_key(load) else {
+    let Some(target) = view.targets_for(first).min_by_key(load) else {
         return Some(Step::end(Outcome::Blocked, format!("no other host can take the volume of {name}")));
     };
     let volumes =
         of_type().filter(is_here).map(|volume| (volume.id.clone(), uuid::Uuid::new_v4().to_string())).collect();
     let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, is_copied: false };
     Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(COPYING)))
+}
+
+fn count_missing_tags(source: &Host, target: &Host) -> usize {
+    source.tags.iter().filter(|(name, value)| target.tags.get(*name) != Some(value)).count()
 }
 
 /// Returns the action for a copy that no move will complete.
@@ -58,7 +65,7 @@ fn moving_tags(host: &Host) -> impl Iterator<Item = (&str, &str)> {
 }
 
 impl Move {
-    pub(super) fn current(id: &str, host: &Host) -> Option<Self> {
+    pub(crate) fn current(id: &str, host: &Host) -> Option<Self> {
         let mut current = None;
         for (volume, value) in moving_tags(host) {
             let [stage, target, copy] = value.split(':').collect::<Vec<_>>()[..] else { continue };

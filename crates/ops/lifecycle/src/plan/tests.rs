@@ -1,25 +1,34 @@
 //! Plans for small clusters, with the actions applied as hosts and the scheduler would.
 
+use flynn_inventory::Inventory;
 use flynn_types::controller::VolumeState;
 use flynn_types::host::VolumeInfo;
+use flynn_types::inventory::DataRecords;
 use flynn_types::roster::{Absence, moving_tag};
 use flynn_types::time::GoTime;
+use serde_json::json;
 
 use super::*;
+use crate::inventory::volume_record;
 use crate::view::Host;
+
+const DEDICATED: &str = "flynn-valkey-8-0000000a";
 
 /// Returns hosts `a`, `b`, … with a primary, a sync and an async on the first three. `a` drains.
 fn cluster(hosts: &[&str]) -> View {
-    let hosts = hosts.iter().map(|id| ((*id).to_owned(), Host { takes_jobs: true, ..Host::default() })).collect();
-    let mut view = View { hosts, ..View::default() };
-    set_draining(&mut view, "a", true);
+    let mut view = without_jobs(hosts);
     let database = Some("pg".to_owned());
     view.processes.push(Process { app: "pg".into(), kind: "peer".into(), count: 3, database, ..Process::default() });
     let peers = [("a", Role::Primary), ("b", Role::Sync), ("c", Role::Async)].map(|(host, role)| {
         add_volume(&mut view, host, &format!("pg-{host}"), "pg", "peer");
         Peer { host: host.into(), role, is_ready: true, ..Peer::default() }
     });
-    view.databases.push(Database { service: "pg".into(), is_singleton: false, desired_peers: 3, peers: peers.into() });
+    view.databases.push(Database {
+        service: "pg".into(),
+        desired_peers: 3,
+        peers: peers.into(),
+        ..Database::default()
+    });
     view
 }
 
@@ -54,6 +63,26 @@ fn add_volume(view: &mut View, host_id: &str, id: &str, app: &str, kind: &str) {
         state: VolumeState::Created,
         ..Volume::default()
     });
+    take_inventory(view);
+}
+
+/// The resource in [`DEDICATED`] is deleted.
+fn take_inventory(view: &mut View) {
+    let mut records: DataRecords = serde_json::from_value(json!({
+        "apps": [{ "id": "box", "name": "box" }, { "id": DEDICATED, "name": DEDICATED, "is_system": true }],
+        "databases": [{ "id": "keys", "server": DEDICATED, "app_ids": ["box"], "deleted_at": "2030-01-01T00:00:00Z" }],
+    }))
+    .unwrap();
+    records.volumes = view.volumes.iter().map(volume_record).collect();
+    view.inventory = Inventory::new(&records);
+}
+
+/// Returns a cluster without any job or volume. `a` drains.
+fn without_jobs(hosts: &[&str]) -> View {
+    let hosts = hosts.iter().map(|id| ((*id).to_owned(), Host { takes_jobs: true, ..Host::default() })).collect();
+    let mut view = View { hosts, ..View::default() };
+    set_draining(&mut view, "a", true);
+    view
 }
 
 fn apply(view: &mut View, action: Action) {
@@ -67,11 +96,13 @@ fn apply(view: &mut View, action: Action) {
             assert!(view.hosts["a"].jobs.is_empty(), "the job still writes");
             let (before, after) = current.marks();
             apply(view, Action::SetTags(before));
-            add_volume(view, &current.target, &current.volumes[0].1, "box", "web");
+            let source = view.volumes.iter().find(|volume| current.has_source(&volume.id)).unwrap().clone();
+            add_volume(view, &current.target, &current.volumes[0].1, &source.app_id, &source.job_type);
             apply(view, Action::SetTags(after));
         }
         Action::Decommission { volume, .. } => {
             view.volumes.iter_mut().find(|it| it.id == volume).unwrap().decommissioned_at = Some(GoTime::default());
+            take_inventory(view);
         }
         other => panic!("{other:?}"),
     }
@@ -113,7 +144,7 @@ fn a_drain_stops_and_names_what_fits_nowhere() {
     let mut view = with_box();
     view.processes[1].tags.insert("disk".into(), "ssd".into());
     assert_eq!(run(&mut view, 9), "no other host can take box.web (job a-1)");
-    assert_eq!(removal(&view, "a").losses, ["the volume  of box.web (data)"]);
+    assert_eq!(removal(&view, "a").losses, ["box: the volume  of web on a (data); no good copy remains"]);
 }
 
 #[test]
@@ -191,4 +222,90 @@ fn a_host_with_an_empty_disk_gets_new_volumes_only_for_data_that_others_have() {
         replace_gone(&view).unwrap().action,
         Some(Action::Decommission { app: "box".into(), volume: "data".into() })
     );
+}
+
+fn hosts_of(view: &View, app: &str) -> Vec<String> {
+    view.live_volumes().filter(|volume| volume.app_id == app).map(|volume| volume.host_id.clone()).collect()
+}
+
+#[test]
+fn the_volume_of_a_deleted_app_moves_to_a_host_with_the_same_tags() {
+    let mut view = without_jobs(&["a", "b", "c"]);
+    add_volume(&mut view, "a", "data", "box", "web");
+    for id in ["a", "c"] {
+        host(&mut view, id).tags.insert("disk".into(), "ssd".into());
+    }
+    assert_eq!(removal(&view, "a").losses.len(), 1);
+
+    assert_eq!(run(&mut view, 9), "a is drained");
+
+    assert_eq!(hosts_of(&view, "box"), ["c"]);
+    assert_eq!(removal(&view, "a").losses, [""; 0]);
+}
+
+#[test]
+fn a_stopped_peer_moves_only_to_a_host_without_one() {
+    for (hosts, peers, expected) in [
+        (&["a", "b", "c"][..], &["a"][..], &["b"][..]),
+        (&["a", "b", "c"], &["a", "b", "c"], &["a", "b", "c"]),
+        (&["a", "b", "c", "d"], &["a", "b", "c"], &["b", "c", "d"]),
+    ] {
+        let mut view = without_jobs(hosts);
+        for peer in peers {
+            add_volume(&mut view, peer, &format!("keys-{peer}"), DEDICATED, "valkey");
+        }
+
+        assert_eq!(run(&mut view, 9), "a is drained");
+
+        assert_eq!(hosts_of(&view, DEDICATED), expected);
+    }
+}
+
+#[test]
+fn a_removal_lists_the_only_peer_of_a_database_and_the_snapshots_that_a_drain_has_left() {
+    let mut view = with_box();
+    let meta = [(SNAPSHOT_OF.to_owned(), "data".to_owned())].into();
+    host(&mut view, "a").volumes.push(VolumeInfo { id: "monday".into(), meta, ..VolumeInfo::default() });
+    run(&mut view, 9);
+    add_volume(&mut view, "a", "keys", DEDICATED, "valkey");
+
+    assert_eq!(
+        removal(&view, "a").losses,
+        [
+            format!("box: all data of its deleted redis database in {DEDICATED} (keys); no good copy remains"),
+            "box: the snapshots of the volume  of web (1)".to_owned(),
+        ]
+    );
+}
+
+#[test]
+fn a_cache_restarts_on_another_host() {
+    let mut view = without_jobs(&["a", "b"]);
+    let cache = Process { app: "cache".into(), kind: "valkey".into(), count: 1, is_cache: true, ..Process::default() };
+    view.processes.push(cache);
+    host(&mut view, "a").jobs.push(Job {
+        id: "a-1".into(),
+        app: "cache".into(),
+        kind: "valkey".into(),
+        volumes: vec![],
+    });
+
+    assert_eq!(drain_obstacle(&view, "a"), None);
+    assert_eq!(run(&mut view, 0), "the cache cache.valkey restarts on another host, without its keys");
+    assert_eq!(run(&mut view, 1), "a is drained");
+}
+
+#[test]
+fn a_promoted_peer_gets_new_peers_once_each_of_them_has_a_host() {
+    let mut view = cluster(&["a", "b", "c", "d"]);
+    view.databases[0].is_singleton = true;
+    view.databases[0].peers = vec![Peer { host: "c".into(), role: Role::Primary, is_ready: true, ..Peer::default() }];
+    for lost in ["a", "b"] {
+        view.hosts.remove(lost);
+        view.roster.absences.absent.insert(lost.into(), Absence::Lost);
+    }
+    assert_eq!(replace_gone(&view), None);
+
+    view.hosts.insert("e".into(), Host { takes_jobs: true, ..Host::default() });
+    assert_eq!(replace_gone(&view).unwrap().progress.text, "giving up the volume of pg.peer on a");
 }

@@ -3,6 +3,7 @@
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_membership::Policy;
 use flynn_types::database::DatabaseUsage;
+use flynn_types::engine::InstanceName;
 use flynn_types::notification::Topic;
 use flynn_types::sirenia::Role;
 
@@ -122,9 +123,13 @@ impl Report {
             };
             self.warn(format!("{service} has {} of {} peers", database.peers.len(), database.desired_peers), remedy);
         }
+        if service == POSTGRES && database.stranded_peer().is_some() {
+            self.warn(format!("{POSTGRES} has too few peers to take writes"), remedy_for_outage(database));
+        }
         // A cache has a single peer on purpose.
-        if service == POSTGRES && database.is_singleton && self.hosts_in("active").count() >= 3 {
-            self.warn(format!("{POSTGRES} has a single peer"), "type flynn cluster scale-out");
+        let is_running_alone = database.is_singleton && !database.is_cache && !database.peers.is_empty();
+        if is_running_alone && self.hosts_in("active").count() >= 3 {
+            self.warn(format!("{service} has a single peer"), "type flynn cluster scale-out");
         }
     }
 
@@ -135,7 +140,7 @@ impl Report {
                 Topic::DatabaseDown,
                 name,
                 format!("the database server {name} takes no writes"),
-                format!("see flynn -a {name} ps and flynn -a {name} log"),
+                remedy_for_outage(instance),
             );
         }
         self.warn_of_database(instance);
@@ -236,6 +241,26 @@ impl Report {
     }
 }
 
+fn remedy_for_outage(database: &Database) -> String {
+    let name = &database.service;
+    if let Some(peer) = database.stranded_peer() {
+        return format!(
+            "start the hosts of its other peers; if they are gone for good, type flynn-host database promote {name} {}",
+            peer.host
+        );
+    }
+
+    let look = format!("see flynn -a {name} ps and flynn -a {name} log");
+    if !database.peers.is_empty() || database.is_cache {
+        return look;
+    }
+    if InstanceName::parse(name).is_some_and(|instance| instance.dedicated.is_some()) {
+        format!("{look}; if its data is gone for good, restore its app with flynn resource restore --replace")
+    } else {
+        format!("{look}; if its data is gone for good, type flynn-host database give-up {name}")
+    }
+}
+
 fn ending(at: DateTime<Utc>, now: DateTime<Utc>) -> String {
     format!("{} on {}", if at < now { "ended" } else { "ends" }, at.date_naive())
 }
@@ -266,6 +291,24 @@ mod tests {
         let problems: Vec<_> = report.warnings.iter().map(|warning| warning.problem.as_str()).collect();
         assert_eq!(problems, ["the primary of postgres on a does not report in time"]);
         assert_eq!(report.activities, [""; 0]);
+    }
+
+    #[test]
+    fn an_operator_learns_how_to_get_a_database_server_back() {
+        for (service, roles, expected) in [
+            ("flynn-postgres-17", &[Role::Async][..], "type flynn-host database promote flynn-postgres-17 a"),
+            ("flynn-postgres-17", &[Role::Primary], "type flynn-host database promote flynn-postgres-17 a"),
+            ("flynn-postgres-17", &[Role::Sync, Role::Async], "flynn -a flynn-postgres-17 log"),
+            ("flynn-postgres-17", &[], "type flynn-host database give-up flynn-postgres-17"),
+            ("flynn-valkey-8-0000000a", &[], "flynn resource restore --replace"),
+        ] {
+            let peers = roles.iter().map(|role| Peer { host: "a".into(), role: *role, ..Peer::default() }).collect();
+            let mut report = Report::default();
+
+            report.warn_of_instance(&Database { service: service.into(), peers, ..Database::default() });
+
+            assert!(report.warnings[0].remedy.ends_with(expected), "{:?}", report.warnings);
+        }
     }
 
     #[test]
