@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_sirenia::process::ServerProcess;
-use flynn_sirenia::{Database, FenceFailure};
+use flynn_sirenia::{Database, FenceFailure, LogHold};
 use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Status};
@@ -36,6 +36,7 @@ pub(crate) struct MariaDb {
     pub(crate) mode: watch::Sender<Mode>,
     /// Locked while the rights of tenants change.
     pub(crate) limit_history: Mutex<LimitHistory>,
+    pub(crate) log_hold: LogHold,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,11 +12,13 @@
 
 #![forbid(unsafe_code)]
 
+mod binary_log;
 mod copy;
 mod database;
 mod error;
 mod limits;
 mod log_archive;
+mod log_purge;
 mod peer;
 mod primary;
 mod relay_log;

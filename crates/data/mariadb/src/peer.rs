@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use flynn_identity::Rule;
 use flynn_sirenia::process::ServerProcess;
-use flynn_sirenia::{Appliance, LocalServer, Membership, VolumeFiles, api, log_archive, tenants};
+use flynn_sirenia::{Appliance, LocalServer, LogHold, Membership, VolumeFiles, api, log_archive, tenants};
 use flynn_types::engine::Engine;
 use flynn_types::sirenia::Tunables;
 use tokio::net::TcpListener;
@@ -28,6 +28,7 @@ pub async fn run(
     let files = VolumeFiles::open(&settings.volume).await?;
     let key = Engine::MARIADB.id_key();
     let database = Arc::new(MariaDb {
+        log_hold: LogHold::new(&settings.volume),
         settings,
         id: files.id().clone(),
         key: key.clone(),
@@ -52,7 +53,12 @@ pub async fn run(
     let routes = routes.merge(copy::endpoints().into_routes(database.clone(), appliance.identities()));
 
     let crashed = database.process.wait_until_crashed();
-    let monitor = async { match database.monitor().await {} };
+    let monitor = async {
+        tokio::select! {
+            never = database.monitor() => match never {},
+            never = database.purge_logs() => match never {},
+        }
+    };
     appliance.serve(listener, routes, shutdown, crashed, monitor).await
 }
 

@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-const MAGIC_BYTES: u64 = 4;
-const HEADER_BYTES: usize = 19;
-const CHECKSUM_BYTES: usize = 4;
+pub(crate) const MAGIC_BYTES: u64 = 4;
+pub(crate) const HEADER_BYTES: usize = 19;
+pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 const QUERY_EVENT: u8 = 2;
 const COMMIT_EVENT: u8 = 16;
 const XA_PREPARE_EVENT: u8 = 38;
-const GTID_EVENT: u8 = 162;
+pub(crate) const GTID_EVENT: u8 = 162;
 /// The flag of a transaction that is a single statement without a commit, such as a schema change.
 const STANDALONE: u8 = 1;
 
@@ -111,7 +111,7 @@ fn verified_body<'a>(header: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
     (checksum(header, body) == *expected).then_some(body)
 }
 
-fn checksum(header: &[u8], body: &[u8]) -> [u8; CHECKSUM_BYTES] {
+pub(crate) fn checksum(header: &[u8], body: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut crc = flate2::Crc::new();
     crc.update(header);
     crc.update(body);

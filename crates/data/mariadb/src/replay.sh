@@ -4,7 +4,7 @@ set -euo pipefail
 mkdir server empty
 mbstream --extract --directory=server
 mariadb-backup --no-defaults --prepare --use-memory=128M --target-dir="$PWD/server" 2>&1 | tail -n 3 >&2
-read -r first_file offset _ <server/mariadb_backup_binlog_info
+read -r first_file offset gtid _ <server/mariadb_backup_binlog_info
 chown -R nobody: .
 
 # The app's statements are replayed with all rights, so the server gets neither files nor the data of other apps.
@@ -23,8 +23,21 @@ sql -e "SELECT CONCAT('DROP DATABASE \`', db, '\`;') FROM flynn.tenants WHERE db
 # Views, triggers and routines need their definer, which may be younger than the base copy.
 sql -e "GRANT ALL ON \`$TENANT_DATABASE\`.* TO '$TENANT_USER' IDENTIFIED BY 'unreachable'"
 
+decode=(env TZ=UTC mariadb-binlog --no-defaults --verify-binlog-checksum --skip-gtid-strict-mode
+  --database="$TENANT_DATABASE" --stop-datetime="${TARGET_TIME%.*}")
 cd log
-ls -v | sed -n "/^${first_file##*/}\$/,\$p" |
-  TZ=UTC xargs mariadb-binlog --no-defaults --verify-binlog-checksum --skip-gtid-strict-mode --database="$TENANT_DATABASE" \
-    --start-position="$offset" --stop-datetime="${TARGET_TIME%.*}" | sql >/dev/null
+if compgen -G 'binlog.*' >/dev/null; then
+  # Earlier releases archived the files of one server.
+  ls -v | sed -n "/^${first_file##*/}\$/,\$p" | xargs "${decode[@]}" --start-position="$offset" | sql >/dev/null
+else
+  # The names are transactions.AFTER-LAST. The program itself would not notice a missing file.
+  ls | awk -F '[.-]' -v end="${gtid##*-}" '
+    (NR == 1 ? $2 + 0 > end + 0 : $2 + 0 != end + 0) { print "the archived log has a gap after transaction " end + 0; exit 1 }
+    { end = $3 }' >&2
+
+  # A week has too many files for one command, and a second command would go on after the first has stopped.
+  printf '\xfebin' >../joined
+  ls | xargs --max-args=20 sh -c 'tail --quiet --bytes=+5 "$@" && rm "$@"' - >>../joined
+  "${decode[@]}" --start-position="$gtid" ../joined | sql >/dev/null
+fi
 dump-flynn-mysql "${connection[@]}" "$TENANT_DATABASE"

@@ -39,6 +39,8 @@ pub struct Settings {
     pub(crate) memory_bytes: u64,
     /// Below this much free space, apps may grow only a little. The default depends on the disk.
     pub(crate) disk_reserve_bytes: Option<u64>,
+    /// How much of its log a server keeps for a standby that is behind. A standby that needs more takes a full copy.
+    pub(crate) standby_log_bytes: u64,
     default_limits: DatabaseLimits,
 }
 
@@ -59,6 +61,7 @@ impl Settings {
             admin_password: variables.password("ADMIN_PASSWORD")?,
             memory_bytes: variables.server_memory()?,
             disk_reserve_bytes: variables.size("DISK_RESERVE")?,
+            standby_log_bytes: variables.size("BINLOG_KEEP_SIZE")?.unwrap_or(2 << 30),
             default_limits,
         })
     }

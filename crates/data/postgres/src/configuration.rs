@@ -53,6 +53,8 @@ pub(crate) struct Configuration<'a> {
     pub(crate) tunables: &'a BTreeMap<String, String>,
     /// Lower bounds for a standby's settings.
     pub(crate) limits: &'a Limits,
+    /// The archive's lower bound for `max_slot_wal_keep_size`.
+    pub(crate) slot_limit_bytes: u64,
     /// Identifies this version of the file. The server reports it as `flynn.edition` once it has loaded the file.
     pub(crate) revision: u64,
 }
@@ -108,7 +110,11 @@ impl Configuration<'_> {
             let _ = writeln!(text, "{name} = {}", quoted(value)); // writing to a String cannot fail
         };
         for (name, value) in tunables::effective(self.tunables) {
-            set(name, value);
+            if name == "max_slot_wal_keep_size" && tunables::bytes(value) < self.slot_limit_bytes {
+                set(name, &format!("{}MB", self.slot_limit_bytes >> 20));
+            } else {
+                set(name, value);
+            }
         }
         for (name, value) in FIXED_SETTINGS {
             set(name, value);
@@ -223,7 +229,8 @@ mod tests {
         let id = PeerId("7b".into());
         let listen = "0.0.0.0".parse().unwrap();
         let limits = Limits::read("max_connections setting:  400\n").unwrap();
-        Configuration { listen, port: 5432, id: &id, mode: &mode, tunables: &tunables, limits: &limits, revision: 3 }
+        let (id, mode, tunables, limits) = (&id, &mode, &tunables, &limits);
+        Configuration { listen, port: 5432, id, mode, tunables, limits, slot_limit_bytes: 5 << 30, revision: 3 }
             .postgresql_conf()
     }
 
@@ -247,6 +254,14 @@ mod tests {
             assert_eq!(value(&text, "default_transaction_read_only"), Some(read_only));
             assert_eq!(value(&text, "synchronous_commit"), Some("'on'"));
             assert_eq!(value(&text, "primary_conninfo"), None);
+        }
+    }
+
+    #[test]
+    fn the_archive_only_raises_the_limit_of_slots() {
+        for (tunable, expected) in [("4096MB", "'5120MB'"), ("999999kB", "'5120MB'"), ("6GB", "'6GB'")] {
+            let text = text(Mode::Standby { source: None }, &[("max_slot_wal_keep_size", tunable)]);
+            assert_eq!(value(&text, "max_slot_wal_keep_size"), Some(expected));
         }
     }
 

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flynn_sirenia::FenceFailure;
+use flynn_sirenia::{FenceFailure, LogHold};
 use flynn_types::controller::TlsCert;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Tunables};
@@ -90,6 +91,9 @@ pub struct Postgres {
     /// Number of tasks that wait for `state`.
     waiters: watch::Sender<usize>,
     crashed: watch::Sender<Option<ExitStatus>>,
+    pub(crate) log_hold: LogHold,
+    /// The archive's lower bound for `max_slot_wal_keep_size`. Changes only while `state` is locked.
+    slot_limit_bytes: AtomicU64,
 }
 
 /// The configuration state of the running or next server.
@@ -138,6 +142,10 @@ impl Postgres {
         let state = ServerState { revision: u64::from(rand::random::<u32>()) << 16, ..ServerState::default() };
         let ((crashed, _), (waiters, _)) = (watch::channel(None), watch::channel(0));
         let state = tokio::sync::Mutex::new(state);
+
+        // The server's first checkpoint would already invalidate a slot that is beyond the limit.
+        let log_hold = LogHold::new(&settings.volume);
+        let slot_limit_bytes = if log_hold.position().is_some() { log_hold.limit_bytes(None)? } else { 0 };
         Ok(Self {
             settings,
             id,
@@ -151,6 +159,8 @@ impl Postgres {
             state,
             waiters,
             crashed,
+            log_hold,
+            slot_limit_bytes: slot_limit_bytes.into(),
         })
     }
 
@@ -314,6 +324,7 @@ impl Postgres {
             mode,
             tunables: &state.tunables.data,
             limits,
+            slot_limit_bytes: self.slot_limit_bytes.load(Ordering::Relaxed),
             revision: state.revision,
         }
     }
@@ -358,6 +369,28 @@ impl Postgres {
     pub(crate) async fn reload_all_processes(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
         self.reload(state, mode).await?;
         self.reload(state, mode).await
+    }
+
+    pub(crate) fn has_raised_slot_limit(&self) -> bool {
+        self.slot_limit_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Lets slots keep at least this much log. Unlike [`Self::reload`], a failure leaves the server's mode certain.
+    pub(crate) async fn raise_slot_limit(&self, sql: &mut Sql, bytes: u64) -> Result<(), PostgresError> {
+        // The size of a file system of ZFS changes all the time.
+        let former = self.slot_limit_bytes.load(Ordering::Relaxed);
+        if former.abs_diff(bytes) <= bytes / 8 {
+            return Ok(());
+        }
+        let mut state = self.state.lock().await;
+        let Some(mode) = state.mode.clone() else { return Ok(()) };
+
+        self.slot_limit_bytes.store(bytes, Ordering::Relaxed);
+        let reloading = async {
+            self.write_configuration(&mut state, &mode)?;
+            Ok::<_, PostgresError>(sql.execute("SELECT pg_reload_conf()").await?)
+        };
+        reloading.await.inspect_err(|_| self.slot_limit_bytes.store(former, Ordering::Relaxed))
     }
 
     async fn apply(&self, config: &Config) -> Result<(), PostgresError> {

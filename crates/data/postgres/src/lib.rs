@@ -13,6 +13,7 @@
 //! A generation is recorded as the name of a replication origin, which is replicated but never dumped. Before a standby
 //! follows its upstream, the standby compares the generations of both servers. A standby discards diverged data only in
 //! exchange for a complete copy that is further ahead. Each standby streams from a slot that is named after both peers.
+//! One further slot keeps the log that the archive lacks (`archive_slot`).
 //!
 //! # Limits of apps
 //!
@@ -23,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod account;
+mod archive_slot;
 pub mod catalog;
 mod configuration;
 mod database;

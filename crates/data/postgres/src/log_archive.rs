@@ -1,6 +1,6 @@
 //! Hands out the write-ahead log for the archive, byte by byte, so that no segment has to be ended early.
 //!
-//! The server keeps `wal_keep_size` of it for its standbys anyway. An archive that falls further behind starts again.
+//! The server keeps `wal_keep_size` of it for its standbys anyway, and `archive_slot` keeps more while the archive is behind.
 //!
 //! A mark is a position up to which the sync has the log on its disk. Every peer that can take over has that part too, so the
 //! archive continues on that peer's timeline.
@@ -11,7 +11,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flynn_sirenia::log_archive::ArchivedLog;
+use flynn_sirenia::LogHold;
+use flynn_sirenia::log_archive::{ArchivedLog, Content, Frame, PIECE_BYTES};
 use flynn_types::backup::LogMark;
 use flynn_types::error::ApiError;
 use tokio::process::Command;
@@ -60,11 +61,12 @@ impl Postgres {
     }
 
     /// Returns the timelines, and the history file of the present one. The first timeline has no such file.
-    async fn timelines(&self, sql: &mut Sql) -> Result<(Timelines, Option<(PathBuf, Range<u64>)>), ApiError> {
+    async fn timelines(&self, sql: &mut Sql) -> Result<(Timelines, Option<(String, Range<u64>)>), ApiError> {
         let (system, current): (String, String) =
             sqlx::query_as(TIMELINE).fetch_one(sql.connection()).await.map_err(query_error)?;
 
-        let path = self.log_file(&format!("{current}.history"));
+        let name = format!("{current}.history");
+        let path = self.log_file(&name);
         let history = match tokio::fs::read_to_string(&path).await {
             Err(err) if err.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.map_err(|err| ApiError::conflict(format!("cannot read {}: {err}", path.display())))?,
@@ -72,7 +74,7 @@ impl Postgres {
 
         let timelines = u32::from_str_radix(&current, 16).ok().and_then(|it| Timelines::parse(&system, it, &history));
         let timelines = timelines.ok_or_else(|| ApiError::conflict(format!("{} is damaged", path.display())))?;
-        Ok((timelines, (!history.is_empty()).then_some((path, 0..history.len() as u64))))
+        Ok((timelines, (!history.is_empty()).then_some((name, 0..history.len() as u64))))
     }
 }
 
@@ -101,14 +103,26 @@ impl ArchivedLog for Postgres {
         Ok(timelines.continues(origin, position) && has_files())
     }
 
-    async fn files(&self, positions: Range<u64>) -> Result<Vec<(PathBuf, Range<u64>)>, ApiError> {
+    async fn piece_end(&self, positions: Range<u64>) -> Result<u64, ApiError> {
+        let segment_start = positions.start - positions.start % SEGMENT_BYTES;
+        Ok(positions.end.min(segment_start.saturating_add(PIECE_BYTES)))
+    }
+
+    async fn frames(&self, positions: Range<u64>) -> Result<Vec<Frame>, ApiError> {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
         let (timelines, history) = self.timelines(&mut sql).await?;
         let end = positions.end.min(sql.end().await.map_err(unavailable)?.0);
         sql.close().await;
 
-        let segments = timelines.segments(positions.start..end).into_iter();
-        Ok(segments.map(|(name, bytes)| (self.log_file(&name), bytes)).chain(history).collect())
+        let mut frames = Vec::new();
+        for (name, bytes) in timelines.segments(positions.start..end).into_iter().chain(history) {
+            frames.push(Frame { offset: bytes.start, content: Content::File(self.log_file(&name), bytes), name });
+        }
+        Ok(frames)
+    }
+
+    fn hold(&self) -> &LogHold {
+        &self.log_hold
     }
 
     fn base_command(&self) -> Command {

@@ -58,6 +58,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     let server = LocalServer::<WalPosition> { database: database.clone(), files, has_data, key, default_tunables };
     let appliance = Appliance::join(config.membership, server).await?;
     let handle = appliance.handle();
+    let reserve_bytes = config.quotas.disk_reserve_bytes;
     let enforcer = Arc::new(Enforcer::new(database.clone(), handle.clone(), discovery, config.quotas));
     let routes = quota::api::endpoints().into_routes(enforcer.clone(), appliance.identities());
     let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone() });
@@ -70,6 +71,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             failed = database.monitor_standby() => failed,
             failed = monitor_primary(&database, &handle) => failed,
             never = enforcer.run() => match never {},
+            never = database.maintain_archive_slot(reserve_bytes) => match never {},
             never = pooler::run(&database, &handle, pool_address) => match never {},
         }
     };

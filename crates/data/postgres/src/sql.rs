@@ -17,6 +17,9 @@ const GENERATION_PREFIX: &str = "flynn:";
 /// Older generations are dropped.
 const MAX_GENERATIONS: usize = 100;
 
+/// Has the prefix of the standbys' slots, so that a peer of an earlier release drops it.
+pub(crate) const ARCHIVE_SLOT: &str = "flynn_archive";
+
 /// PostgreSQL's error code.
 const INVALID_PASSWORD: &str = "28P01";
 
@@ -180,7 +183,7 @@ impl Sql {
         segment_start(&name, &size).ok_or_else(|| SqlError::UnexpectedResult(name))
     }
 
-    /// Creates this slot if necessary, and drops our other slots after disconnecting their standbys.
+    /// Creates this slot if necessary, and drops the slots of other standbys after disconnecting these.
     pub(crate) async fn keep_only_slot(&mut self, slot: Option<&str>) -> Result<(), SqlError> {
         let slots = "SELECT slot_name || ' ' || coalesce(active_pid, 0) || ' ' || coalesce(wal_status, 'lost') \
                      FROM pg_replication_slots WHERE slot_type = 'physical' AND starts_with(slot_name, 'flynn_')";
@@ -188,6 +191,9 @@ impl Sql {
         for line in self.query_texts(slots).await? {
             let parts: Vec<&str> = line.split(' ').collect();
             let [name, pid, status] = parts[..] else { return Err(SqlError::UnexpectedResult(line)) };
+            if name == ARCHIVE_SLOT {
+                continue;
+            }
             if Some(name) == slot && status != "lost" {
                 found = true;
                 continue;

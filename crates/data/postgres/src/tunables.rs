@@ -70,6 +70,12 @@ pub(crate) fn invalid(desired: &BTreeMap<String, String>) -> impl Iterator<Item 
     })
 }
 
+/// Returns the size that an effective value with a unit of memory stands for.
+pub(crate) fn bytes(value: &str) -> u64 {
+    let mut units = [("kB", 10), ("MB", 20), ("GB", 30)].into_iter();
+    units.find_map(|(unit, bits)| Some(value.strip_suffix(unit)?.parse::<u64>().ok()? << bits)).unwrap_or(0)
+}
+
 impl Kind {
     fn accepts(self, value: &str) -> bool {
         match self {

@@ -1,7 +1,7 @@
 //! The part of a primary's API from which the controller archives its log, and the job that replays such an archive.
 //!
-//! The controller pulls. So a server that runs the queries of apps has neither the destination's credentials nor its key, and
-//! keeps no log for a destination that is down.
+//! The controller pulls. So a server that runs the queries of apps has neither the destination's credentials nor its key.
+//! While the destination is down, the peers keep a limited amount of log for it ([`LogHold`]).
 //!
 //! A log travels as frames: a line `FILE OFFSET LENGTH`, and then that many bytes. The job first gets a base copy in frames
 //! for the file `-`, and finally the line `end 0 0`.
@@ -28,20 +28,40 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio_util::io::ReaderStream;
 
-const MAX_LINE_BYTES: u64 = 200;
+use crate::LogHold;
 
-/// A peer that is not the writable primary fails with [`ApiError::unavailable`].
+const MAX_LINE_BYTES: u64 = 200;
+/// A backlog goes out in pieces of about this size. The peers can drop each piece that has arrived, and a failed upload
+/// wastes little.
+pub const PIECE_BYTES: u64 = 256 << 20;
+
+/// Bytes that the replay writes at an offset of the file with this name.
+pub struct Frame {
+    pub name: String,
+    pub offset: u64,
+    pub content: Content,
+}
+
+pub enum Content {
+    Bytes(Vec<u8>),
+    File(PathBuf, Range<u64>),
+}
+
+/// Only the writable primary makes marks. Any other peer fails with [`ApiError::unavailable`].
 #[async_trait]
 pub trait ArchivedLog: Send + Sync + 'static {
     async fn mark(&self) -> Result<LogMark, ApiError>;
 
     /// Returns whether this server's log goes on from a mark of another origin. Positions are then comparable.
-    async fn continues(&self, _origin: &str, _position: u64) -> Result<bool, ApiError> {
-        Ok(false)
-    }
+    async fn continues(&self, origin: &str, position: u64) -> Result<bool, ApiError>;
 
-    /// Returns the parts of files that hold the log between two positions.
-    async fn files(&self, positions: Range<u64>) -> Result<Vec<(PathBuf, Range<u64>)>, ApiError>;
+    /// Returns the end of the first piece between two positions. See [`PIECE_BYTES`].
+    async fn piece_end(&self, positions: Range<u64>) -> Result<u64, ApiError>;
+
+    /// Returns the log between two positions.
+    async fn frames(&self, positions: Range<u64>) -> Result<Vec<Frame>, ApiError>;
+
+    fn hold(&self) -> &LogHold;
 
     /// Returns a command that writes a copy of the server's files, onto which the log can be replayed.
     fn base_command(&self) -> Command;
@@ -54,6 +74,9 @@ pub fn endpoints() -> Endpoints<Arc<dyn ArchivedLog>> {
     Endpoints::default()
         .route(Method::POST, "/archive/mark", MANAGERS, mark)
         .route(Method::GET, "/archive/continues/{origin}/{position}", MANAGERS, continues)
+        .route(Method::GET, "/archive/piece-end/{from}/{to}", MANAGERS, piece_end)
+        .route(Method::PUT, "/archive/hold/{position}", MANAGERS, hold)
+        .route(Method::DELETE, "/archive/hold", MANAGERS, release)
         .route(Method::GET, "/archive/log/{from}/{to}", MANAGERS, log)
         .route(Method::GET, "/archive/base", MANAGERS, base)
 }
@@ -69,6 +92,20 @@ async fn continues(
     Ok(Json(engine.continues(&origin, position).await?))
 }
 
+async fn piece_end(State(engine): Engine, Path((from, to)): Path<(u64, u64)>) -> Result<Json<u64>, Failure> {
+    Ok(Json(engine.piece_end(from..to).await?))
+}
+
+async fn hold(State(engine): Engine, Path(position): Path<u64>) -> Result<(), Failure> {
+    let held = engine.hold().set(Some(position)).await;
+    Ok(held.map_err(|err| ApiError::internal(format!("cannot hold the log: {err}")))?)
+}
+
+async fn release(State(engine): Engine) -> Result<(), Failure> {
+    let released = engine.hold().set(None).await;
+    Ok(released.map_err(|err| ApiError::internal(format!("cannot release the log: {err}")))?)
+}
+
 async fn base(State(engine): Engine) -> Result<Body, Failure> {
     engine.mark().await?;
     crate::tenants::stream_output(engine.base_command())
@@ -76,14 +113,19 @@ async fn base(State(engine): Engine) -> Result<Body, Failure> {
 
 async fn log(State(engine): Engine, Path((from, to)): Path<(u64, u64)>) -> Result<Body, Failure> {
     let mut frames = Vec::new();
-    for (path, range) in engine.files(from..to).await? {
-        let missing = |err| ApiError::conflict(format!("cannot read {}: {err}", path.display()));
-        let mut file = File::open(&path).map_err(missing)?;
-        file.seek(SeekFrom::Start(range.start)).map_err(missing)?;
+    for Frame { name, offset, content } in engine.frames(from..to).await? {
+        let (length, bytes) = match content {
+            Content::Bytes(bytes) => (bytes.len() as u64, stream::iter([Ok(Bytes::from(bytes))]).boxed()),
+            Content::File(path, range) => {
+                let missing = |err| ApiError::conflict(format!("cannot read {}: {err}", path.display()));
+                let mut file = File::open(&path).map_err(missing)?;
+                file.seek(SeekFrom::Start(range.start)).map_err(missing)?;
 
-        let length = range.end.saturating_sub(range.start);
-        let line = format!("{} {} {length}\n", path.file_name().unwrap_or_default().display(), range.start);
-        let bytes = ReaderStream::with_capacity(tokio::fs::File::from_std(file).take(length), 64 << 10);
+                let length = range.end.saturating_sub(range.start);
+                (length, ReaderStream::with_capacity(tokio::fs::File::from_std(file).take(length), 64 << 10).boxed())
+            }
+        };
+        let line = format!("{name} {offset} {length}\n");
         frames.push(stream::iter([Ok(Bytes::from(line))]).chain(bytes));
     }
     Ok(Body::from_stream(stream::iter(frames).flatten()))

@@ -2,6 +2,7 @@
 
 mod dumps;
 mod failover;
+mod log_archive;
 mod restores;
 mod tenants;
 

@@ -22,7 +22,7 @@ async fn three_peers() -> (Cluster, Vec<Node>) {
 }
 
 /// Starts volumes 1 to 3 as primary, sync and async, and creates the writers' table.
-async fn start_three(cluster: &Cluster) -> Vec<Node> {
+pub(crate) async fn start_three(cluster: &Cluster) -> Vec<Node> {
     let mut nodes = Vec::new();
     for number in 1..=3 {
         nodes.push(cluster.start(number, number, false).await);
@@ -78,7 +78,7 @@ async fn setting(node: &Node, name: &str) -> String {
 }
 
 /// Waits until a setting has a value. The server may restart meanwhile.
-async fn wait_for_setting(node: &Node, name: &str, expected: &str) {
+pub(crate) async fn wait_for_setting(node: &Node, name: &str, expected: &str) {
     let mut last = None;
     let waiting = async {
         while last.as_deref() != Some(expected) {

@@ -1,5 +1,6 @@
 //! Peers with real servers over a real discoverd, on loopback addresses of their own.
 
+mod archive_slot;
 mod catalog;
 mod cluster;
 mod copies;
