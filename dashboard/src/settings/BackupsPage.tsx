@@ -33,8 +33,8 @@ const COLUMNS = {
       <Time value={created_at} />
     </Detailed>
   ),
-  State: ({ state, error }: Copy) => (
-    <Detailed detail={capitalize(error)}>
+  State: ({ state, error, left_out: leftOut }: Copy) => (
+    <Detailed detail={capitalize(error) || leftOut.map((text) => `Lacks ${text}.`).join(" ")}>
       <Status tone={TONES[state]}>{capitalize(state)}</Status>
     </Detailed>
   ),
@@ -82,6 +82,7 @@ function DatabaseCopies({ attachment, copies }: { attachment: ResourceAttachment
   const path = { app: app.id, id: attachment.resource.id ?? "" };
   const ranges = useApi("get", "/apps/{app}/resources/{id}/restorable-times", { params: { path } }, POLL).data ?? [];
   const times = ranges.map(({ from, to }) => `from ${formatDateTime(from)} to ${formatDateTime(to)}`).join(", and ");
+  const gaps = useApi("get", "/apps/{app}/resources/{id}/archive-gaps", { params: { path } }, POLL).data ?? [];
   const name = databaseName(attachment);
 
   return (
@@ -90,6 +91,11 @@ function DatabaseCopies({ attachment, copies }: { attachment: ResourceAttachment
       description={times ? `It can also go back to any second ${times}.` : "It can go back to each of these copies."}
       actions={<RestoreDatabase attachment={attachment} />}
     >
+      {gaps.map(({ from, to, reason }) => (
+        <p key={from} className="muted">
+          The log has a gap from {formatDateTime(from)} to {to ? formatDateTime(to) : "the next full copy"}: {reason}.
+        </p>
+      ))}
       <Table
         label={`Copies of ${name}`}
         rows={copies}

@@ -1,12 +1,13 @@
 //! Requests that make, list and restore backups.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
 use flynn_http_client::{ClientError, Download, path_segment, with_query};
 use flynn_types::backup::{
-    AppBackup, ArchiveFilter, BackupCopy, BackupOptions, BackupOverview, BackupSettings, CopyFilter, SavedVolume,
-    SettingsOptions, StoredBackup, TimeRange,
+    AppBackup, ArchiveFilter, ArchiveGap, BackupCopy, BackupOptions, BackupOverview, BackupSettings, CopyFilter,
+    LogReplay, SavedVolume, SettingsOptions, StoredBackup, TimeRange,
 };
 use flynn_types::controller::Volume;
 use futures_util::Stream;
@@ -74,6 +75,11 @@ impl Client {
         self.http.send(Method::DELETE, "/held-formations").await
     }
 
+    /// Replaces the data of databases during a bootstrap. Returns the reason for each resource that has failed, by its id.
+    pub async fn replay_log(&self, replay: &LogReplay) -> Result<BTreeMap<String, String>, ClientError> {
+        self.http.clone().with_timeout(COPY_TIMEOUT).send_json(Method::POST, "/log-replays", replay).await
+    }
+
     /// Newest first.
     pub async fn app_backups(&self, app: &str) -> Result<Vec<AppBackup>, ClientError> {
         self.http.get_json(&app_path(app, &["backups"])).await
@@ -82,6 +88,12 @@ impl Client {
     /// An older cluster has none.
     pub async fn restorable_times(&self, app: &str, resource: &str) -> Result<Vec<TimeRange>, ClientError> {
         optional(self.http.get_json(&app_path(app, &["resources", resource, "restorable-times"])).await)
+            .map(Option::unwrap_or_default)
+    }
+
+    /// Oldest first. An older cluster has none.
+    pub async fn archive_gaps(&self, app: &str, resource: &str) -> Result<Vec<ArchiveGap>, ClientError> {
+        optional(self.http.get_json(&app_path(app, &["resources", resource, "archive-gaps"])).await)
             .map(Option::unwrap_or_default)
     }
 

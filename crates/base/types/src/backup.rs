@@ -270,6 +270,8 @@ pub struct BackupCopy {
     pub size_bytes: u64,
     /// The reason why the copy is not good.
     pub error: String,
+    /// Each names something that the copy lacks, and the reason.
+    pub left_out: Vec<String>,
 }
 
 /// Chooses the copies of a list.
@@ -308,6 +310,31 @@ pub struct TimeRange {
     pub to: GoTime,
 }
 
+/// Asks a cluster that is being bootstrapped to fill databases from the archived log of the cluster that it replaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogReplay {
+    /// The credentials in the restored settings may have ended since.
+    pub destination: Destination,
+    /// The end of the ids of the former cluster's backups.
+    pub writer: String,
+    pub at: GoTime,
+    /// The ids of resources, which are all in the same server.
+    pub resources: Vec<String>,
+}
+
+/// A database cannot be restored to a time in such a gap of its archived log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ArchiveGap {
+    pub from: GoTime,
+    /// Missing until the archive has a new full copy of the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<GoTime>,
+    pub reason: String,
+}
+
 /// The line of JSON before the dump of a PostgreSQL tenant.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -329,13 +356,15 @@ pub struct SavedSetting {
 /// The present end of a primary's log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogMark {
-    /// Names one run of one server. Positions of different origins cannot be compared.
+    /// Names the writer of the log at `position`: a timeline of PostgreSQL, or one run of a MariaDB server. Positions of
+    /// different origins can be compared only if the later primary says that it continues the earlier origin.
     pub origin: String,
     /// The log up to `position` has all commits before this time.
     pub time: DateTime<Utc>,
+    /// A byte of PostgreSQL's log, or the sequence number of a transaction of MariaDB. The sync has the log up to here.
     pub position: u64,
-    /// The start of the file that `position` lies in.
+    /// A new series begins here, and a later base copy needs no log from before. For PostgreSQL, this is the start of a file.
     pub file_start: u64,
-    /// The start of the oldest file that the server still has.
+    /// The server still has its log from here on.
     pub oldest: u64,
 }

@@ -20,6 +20,14 @@ pub(crate) struct Archived {
     pub(crate) at: DateTime<Utc>,
 }
 
+/// The columns that no replay needs.
+#[derive(Default)]
+pub(crate) struct Details {
+    pub(crate) size_bytes: u64,
+    /// The end of the former series and the reason, in the first piece of the next.
+    pub(crate) gap: Option<(DateTime<Utc>, &'static str)>,
+}
+
 impl Archived {
     pub(crate) fn object_name(&self) -> String {
         format!("logs/{}/{}/{}.gz.age", self.instance, self.series, self.id)
@@ -58,13 +66,26 @@ pub(crate) async fn newest(sql: &mut PgConnection, instance: &str, is_base: bool
 }
 
 /// A piece that exists only gets the later time.
-pub(crate) async fn save(sql: &mut PgConnection, new: &Archived) -> Result<()> {
+pub(crate) async fn save(sql: &mut PgConnection, new: &Archived, details: &Details) -> Result<()> {
     let upsert = sqlx::query(
-        "INSERT INTO archived_logs VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT (id) DO UPDATE SET at = $8",
+        "INSERT INTO archived_logs (id, instance, series, origin, is_base, position, file_start, at, size_bytes, gap_from, gap_reason)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, coalesce($11, '')) ON CONFLICT (id) DO UPDATE SET at = $8",
     );
     let upsert = upsert.bind(new.id).bind(&new.instance).bind(new.series).bind(&new.origin).bind(new.is_base);
-    upsert.bind(new.position.cast_signed()).bind(new.file_start.cast_signed()).bind(new.at).execute(sql).await?;
+    let upsert = upsert.bind(new.position.cast_signed()).bind(new.file_start.cast_signed()).bind(new.at);
+
+    let (gap_from, gap_reason) = details.gap.unzip();
+    upsert.bind(details.size_bytes.cast_signed()).bind(gap_from).bind(gap_reason).execute(sql).await?;
     Ok(())
+}
+
+/// Returns whether the log since a base copy is larger than that copy.
+pub(crate) async fn is_outgrown(sql: &mut PgConnection, base: &Archived) -> Result<bool> {
+    let query = sqlx::query_scalar(
+        "SELECT coalesce(sum(size_bytes) > (SELECT size_bytes FROM archived_logs WHERE id = $1), false)
+         FROM archived_logs WHERE series = $2 AND NOT is_base AND at > $3",
+    );
+    Ok(query.bind(base.id).bind(base.series).bind(base.at).fetch_one(sql).await?)
 }
 
 /// Returns the times after `since` that can be restored, oldest first, rounded inwards to seconds.

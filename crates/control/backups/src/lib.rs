@@ -15,11 +15,16 @@
 //!
 //! `schedule` starts each backup, `run` takes it through `items`, `location` and `proof`, and `expiry` applies `retention`.
 //! `log_archive` copies the logs. A lock in the database chooses one controller for each of these two tasks. `audit` notices
-//! files that have vanished.
+//! files that have vanished, and `log_gaps` reports the times that an archived log lacks.
+//!
+//! The copy of a volume is a tar file. In a bucket, `large_volumes` keeps snapshots of restic instead, which `restic_job` runs.
 //!
 //! Everything streams through the controller, so no other component has the destination's credentials and key. Every way of
 //! restoring one database ends as a dump that a new tenant loads, as a clone does ([`dump_of`]). A bootstrap holds the apps'
 //! formations back until it has sent their databases and volumes to the controller.
+//!
+//! A lost cluster goes back to any time with the bucket alone: `log_index` writes the records of the logs there, `interim` saves
+//! the platform between backups, and `inherited_log` replays the logs in the new cluster. `replay_proof` tries a replay weekly.
 //!
 //! Earlier clients run only `pg_dumpall` in the platform's server. For them, our `pg_dumpall` appends each tenant's dump as rows of
 //! the controller's table `saved_dumps`. After a bootstrap from such a backup, `flynn-instances` loads and deletes those rows.
@@ -38,12 +43,20 @@ mod copies;
 mod exclusive;
 mod expiry;
 mod failure;
+mod inherited_log;
+mod interim;
 mod items;
 mod job;
+mod large_volumes;
 mod location;
 mod log_archive;
+mod log_gaps;
+mod log_index;
+mod omissions;
 mod proof;
 mod queries;
+mod replay_proof;
+mod restic_job;
 mod retention;
 mod row_counts;
 mod run;

@@ -12,18 +12,20 @@ use flynn_instances::request_error;
 use flynn_instances::tenant::{self, PendingDump};
 use flynn_store as store;
 use flynn_store::{Result, invalid};
-use flynn_types::backup::TimeRange;
+use flynn_types::backup::{ArchiveGap, TimeRange};
 use flynn_types::controller::Resource;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{PLATFORM_SERVER, ResourceOptions, TenantId};
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use sqlx::PgConnection;
 
 use crate::failure::failure;
-use crate::log_archive::PIECE_INTERVAL;
+use crate::log_archive::{KEPT_TIME, PIECE_INTERVAL};
 use crate::{archived_log, job, queries, stored_data};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A week has 20,000 pieces, most of them tiny, so a replay mostly waits for answers. A large object buffers up to 50 MB.
+const MAX_OPEN_OBJECTS: usize = 4;
 
 /// Returns the dump that the options ask for, with the limits of the database.
 pub fn dump_of<'a>(api: &'a ApiState, original: &'a Resource, options: &'a ResourceOptions) -> PendingDump<'a> {
@@ -62,16 +64,25 @@ async fn from_backup(api: &ApiState, original: &Resource, reference: &str) -> Re
 }
 
 /// Returns the user and the database, with which the ids of all our providers end.
-fn names_of(resource: &Resource) -> (&str, &str) {
+pub(crate) fn names_of(resource: &Resource) -> (&str, &str) {
     resource.external_id.rsplit('/').next().and_then(|names| names.split_once(':')).unwrap_or_default()
 }
 
 /// Returns the app and the process type of a resource's server.
-fn server_of(resource: &Resource) -> (String, &'static str) {
+pub(crate) fn server_of(resource: &Resource) -> (String, &'static str) {
     match TenantId::parse(&resource.external_id) {
         Some(id) => (id.instance.to_string(), id.instance.engine.process),
         None => (PLATFORM_SERVER.to_owned(), PLATFORM_SERVER),
     }
+}
+
+/// Returns the gaps of the time that the archive must cover.
+pub(crate) async fn archive_gaps(sql: &mut PgConnection, resource: &Resource) -> Result<Vec<ArchiveGap>> {
+    if !resources::is_in_our_server(&store::resource::get_provider(sql, &resource.provider_id).await?, resource) {
+        return Ok(Vec::new());
+    }
+    let created_at = resource.created_at.and_then(|time| time.0).unwrap_or_default();
+    crate::log_gaps::list(sql, &server_of(resource).0, created_at.max(Utc::now() - KEPT_TIME)).await
 }
 
 pub(crate) async fn restorable_times(sql: &mut PgConnection, resource: &Resource) -> Result<Vec<TimeRange>> {
@@ -82,7 +93,7 @@ pub(crate) async fn restorable_times(sql: &mut PgConnection, resource: &Resource
         .await
 }
 
-async fn from_log(api: &ApiState, original: &Resource, time: DateTime<Utc>) -> Result<Chunks> {
+pub(crate) async fn from_log(api: &ApiState, original: &Resource, time: DateTime<Utc>) -> Result<Chunks> {
     let (server, engine) = server_of(original);
     if !["postgres", "mariadb"].contains(&engine) {
         return Err(invalid("", "only PostgreSQL and MySQL can be restored to a time: restore a backup instead"));
@@ -97,11 +108,25 @@ async fn from_log(api: &ApiState, original: &Resource, time: DateTime<Utc>) -> R
     if needed.len() < 2 {
         return Err(failure("that part of the log has just expired"));
     }
+    replay(api, bucket, needed, original, time, &[]).await
+}
+
+/// Starts the job that replays a base copy and its pieces up to a time. Returns the job's output.
+pub(crate) async fn replay(
+    api: &ApiState,
+    bucket: Bucket,
+    needed: Vec<archived_log::Archived>,
+    original: &Resource,
+    time: DateTime<Utc>,
+    more_env: &[(&str, &str)],
+) -> Result<Chunks> {
+    let (server, engine) = server_of(original);
 
     // In the frames of `flynn_sirenia::log_archive`, which the pieces have already.
     let input = streams::from_task(|output| async move {
-        for archived in needed {
-            let mut chunks = streams::decompress(bucket.read(&archived.object_name()).await?);
+        let opening = futures_util::stream::iter(needed).map(|archived| open(bucket.clone(), archived));
+        let mut objects = opening.buffered(MAX_OPEN_OBJECTS).boxed();
+        while let Some((archived, mut chunks)) = objects.try_next().await? {
             while let Some(chunk) = chunks.try_next().await? {
                 if archived.is_base {
                     output.0.send(format!("- 0 {}\n", chunk.len()).into()).await.map_err(io::Error::other)?;
@@ -114,7 +139,12 @@ async fn from_log(api: &ApiState, original: &Resource, time: DateTime<Utc>) -> R
 
     let ((user, database), time) = (names_of(original), time.format("%F %T%.6f").to_string());
     let env = [("TARGET_TIME", &*time), ("TENANT_USER", user), ("TENANT_DATABASE", database)];
-    job::run_tool(api, &server, &["scratch", "replay", engine], &env, input).await
+    job::run_tool(api, &server, &["scratch", "replay", engine], &[&env, more_env].concat(), input).await
+}
+
+async fn open(bucket: Bucket, archived: archived_log::Archived) -> io::Result<(archived_log::Archived, Chunks)> {
+    let chunks = streams::decompress(bucket.read(&archived.object_name()).await?);
+    Ok((archived, chunks))
 }
 
 /// A time of the last minute may still be on its way to the destination.

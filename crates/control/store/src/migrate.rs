@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 20] = [
+const MIGRATIONS: [(i64, &str); 24] = [
     (1000, include_str!("../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../migrations/1002_limits.sql")),
@@ -27,6 +27,10 @@ const MIGRATIONS: [(i64, &str); 20] = [
     (1080, include_str!("../migrations/1080_indexes_by_app.sql")),
     (1090, include_str!("../migrations/1090_operations.sql")),
     (1100, include_str!("../migrations/1100_backup_copies.sql")),
+    (1110, include_str!("../migrations/1110_archive_gaps.sql")),
+    (1120, include_str!("../migrations/1120_replay_proofs.sql")),
+    (1130, include_str!("../migrations/1130_lost_tenants.sql")),
+    (1140, include_str!("../migrations/1140_restic_snapshots.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -19,16 +19,23 @@ pub(in crate::commands) async fn show(
     let controller = context.controller().await?;
     let (resource, usage) = find(&controller, app, reference).await?;
     let ranges = controller.restorable_times(app, &resource.id).await?;
+    let gaps = controller.archive_gaps(app, &resource.id).await?;
     if as_json {
         let mut json = serde_json::json!(usage);
         json["restorable_times"] = serde_json::json!(ranges);
+        json["archive_gaps"] = serde_json::json!(gaps);
         return output::print_json(&json);
     }
 
     print(app, &resource, &usage)?;
-    ranges
-        .iter()
-        .try_for_each(|range| output::print_line(&format!("{:17}{} to {}", "Restorable:", range.from, range.to)))
+    for range in ranges {
+        output::print_line(&format!("{:17}{} to {}", "Restorable:", range.from, range.to))?;
+    }
+    for gap in gaps {
+        let end = gap.to.map_or("the next full copy".to_owned(), |to| to.to_string());
+        output::print_line(&format!("{:17}{} to {end}: {}", "Gap:", gap.from, gap.reason))?;
+    }
+    Ok(())
 }
 
 pub(in crate::commands) async fn set_limits(

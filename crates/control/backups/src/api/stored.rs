@@ -19,7 +19,8 @@ use flynn_store as store;
 use flynn_store::{Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::backup::{
-    ArchiveFilter, BackupOptions, BackupOverview, BackupSettings, Destination, SettingsOptions, StoredBackup, TimeRange,
+    ArchiveFilter, ArchiveGap, BackupOptions, BackupOverview, BackupSettings, Destination, SettingsOptions,
+    StoredBackup, TimeRange,
 };
 use futures_util::{FutureExt as _, StreamExt as _};
 
@@ -50,6 +51,12 @@ pub(super) fn endpoints() -> Endpoints {
             Permission::App(Action::Read),
             "The times to which a database can be restored",
             restorable_times,
+        )
+        .get(
+            "/apps/{app}/resources/{id}/archive-gaps",
+            Permission::App(Action::Read),
+            "The times to which a database cannot be restored, with the reasons",
+            archive_gaps,
         )
 }
 
@@ -187,4 +194,17 @@ async fn restorable_times(
         return Err(Error::NotFound);
     }
     source::restorable_times(sql, &resource).await.map(Json)
+}
+
+async fn archive_gaps(
+    State(api): State<ApiState>,
+    Authorized(app): Authorized,
+    Path((_, id)): Path<(String, String)>,
+) -> Result<Json<Vec<ArchiveGap>>> {
+    let sql = &mut *api.sql().await?;
+    let resource = store::resource::get(sql, store::parse_uuid(&id)?).await?;
+    if !resource.apps.contains(&app.id) {
+        return Err(Error::NotFound);
+    }
+    source::archive_gaps(sql, &resource).await.map(Json)
 }

@@ -3,8 +3,10 @@
 mod damage;
 mod lost_cluster;
 mod mistakes;
+mod sequences;
 mod single_items;
 mod store;
+mod waiting_logs;
 
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 

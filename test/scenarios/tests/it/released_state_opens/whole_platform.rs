@@ -159,6 +159,10 @@ fn the_bucket_restores_its_backup_and_a_later_time(shell: &Repository<'_>) {
     shell.run(&format!("flynn -a shop resource restore postgres --at {ARCHIVED_TIME} --as LATER"));
     assert_eq!(shell.run(&format!("flynn -a shop pg psql --resource LATER {count}")), "1001\n");
 
+    // Today's server cannot continue the release's archive.
+    wait_for_output(shell, "flynn -a shop resource info mysql | grep -c '^Gap: .*Z to .*Z: .*earlier release'", "1");
+    assert_contains(&shell.run("flynn backup 2>&1"), &["the archived log of flynn-mariadb-11 has a gap"]);
+
     shell.run("flynn -a shop mysql console -- -e 'DELETE FROM stock'");
     shell.run(&format!("flynn -a shop resource restore mysql --at {ARCHIVED_TIME} --replace"));
     assert_eq!(shell.run("flynn -a shop mysql console -- -Ne 'SELECT * FROM stock'"), "7\n");
