@@ -34,6 +34,12 @@ const FIRST_CHANGE: &str = "SELECT min(changed_at) FROM (
         UNION ALL SELECT app_id, created_at FROM volumes WHERE NOT delete_on_stop
     ) changes JOIN apps USING (app_id) WHERE changed_at > $1 AND meta->>'flynn-system-app' IS DISTINCT FROM 'true'";
 
+/// Lists the items that may have replaced one of those in `$1`: an app has, or has had, both for the same purpose.
+const SUCCESSORS: &str = "WITH items AS (
+        SELECT resource_id::text AS id, app_id, provider_id::text AS purpose FROM app_resources JOIN resources USING (resource_id)
+        UNION ALL SELECT volume_id::text, app_id, concat(job_type, ' ', path) FROM volumes
+    ) SELECT DISTINCT later.id FROM items later JOIN items earlier USING (app_id, purpose) WHERE earlier.id = ANY($1)";
+
 struct InterimCopy {
     id: String,
     created_at: DateTime<Utc>,
@@ -128,13 +134,15 @@ impl History {
         let id = names::interim_id(now, names::writer_of(&self.last_good_backup.id));
         let known = self.known_items(&mut *api.sql().await?).await?;
         let has_new_items = Listing::read(api).await?.items.iter().any(|item| !known.contains(&item.listed.id));
+        let successors = sqlx::query_scalar(SUCCESSORS).bind(Vec::from_iter(known.iter().cloned()));
+        let successors: Vec<String> = successors.fetch_all(&mut *api.sql().await?).await?;
 
         let insert = sqlx::query("INSERT INTO interim_copies VALUES ($1, $2, $3)");
         insert.bind(&id).bind(now).bind(has_new_items).execute(&mut *api.sql().await?).await?;
 
         let backup = StoredBackup { id, created_at: now.into(), ..StoredBackup::default() };
         let place = BackupLocation::Bucket(self.destination.clone());
-        let outcome = run::make_interim(api, &backup, place, &known).boxed().await;
+        let outcome = run::make_interim(api, &backup, place, &known, &successors).boxed().await;
 
         let error = outcome.err().map(Error::message).unwrap_or_default();
         info!(id = backup.id, error, "an interim copy has ended");

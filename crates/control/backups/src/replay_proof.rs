@@ -70,7 +70,13 @@ pub(crate) async fn pass(api: ApiState) -> Result<Outcome> {
 }
 
 async fn due_servers(sql: &mut PgConnection) -> Result<Vec<String>> {
-    let last_backup = sqlx::query_scalar("SELECT max(created_at) FROM stored_backups").fetch_one(&mut *sql).await?;
+    // The scratch servers of a backup need the same room.
+    let backups = queries::list(sql).await?;
+    if backups.iter().any(|record| !record.backup.state.is_final()) {
+        return Ok(Vec::new());
+    }
+
+    let last_backup = backups.first().and_then(|record| record.backup.created_at.0);
     let mut histories = histories(sql).await?;
     histories.retain(|history| history.is_due(last_backup, Utc::now()));
     Ok(histories.into_iter().map(|history| history.server).collect())
@@ -107,11 +113,20 @@ async fn choose_trial(sql: &mut PgConnection, server: &str) -> Result<Option<(Lo
 }
 
 async fn prove(api: &ApiState, database: &LoggedDatabase, time: DateTime<Utc>) -> Result<()> {
-    proof::check_room(api, size_of_server(api, &database.server).await?).await?;
+    let log_bytes = size_of_log(&mut *api.sql().await?, &database.server, time).await?;
+    proof::check_room(api, size_of_server(api, &database.server).await? + log_bytes).await?;
 
     let resource = store::resource::get(&mut *api.sql().await?, store::parse_uuid(&database.resource)?).await?;
     let dump = source::from_log(api, &resource, time).boxed().await?;
     Ok(dump.try_for_each(|_| std::future::ready(Ok(()))).await?)
+}
+
+/// A replay unpacks all its pieces before it starts.
+async fn size_of_log(sql: &mut PgConnection, server: &str, time: DateTime<Utc>) -> Result<u64> {
+    let ids: Vec<_> = archived_log::needed_for(sql, server, time).await?.into_iter().map(|it| it.id).collect();
+    let query = "SELECT coalesce(sum(size_bytes), 0)::bigint FROM archived_logs WHERE id = ANY($1) AND NOT is_base";
+    let bytes: i64 = sqlx::query_scalar(query).bind(ids).fetch_one(sql).await?;
+    Ok(bytes.unsigned_abs())
 }
 
 /// A replay unpacks all databases of the server, also those of the platform.

@@ -2,6 +2,7 @@
 //!
 //! Everything is saved before anything is proven, so that the data is safe as early as possible.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_core::ApiState;
@@ -14,7 +15,8 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tracing::warn;
 
 use crate::failure::failure;
-use crate::items::{Item, Listing, Precision};
+use crate::items::{Item, Listing, Precision, VolumeFormat};
+use crate::large_volumes::{self, Target};
 use crate::location::{self, BackupLocation, FileName, NO_ROOM};
 use crate::proof::{self, Prover, Verdict};
 use crate::queries::{self, Record};
@@ -93,6 +95,40 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
     Ok(())
 }
 
+/// Saves the platform, and the items that are not `known`. Fails unless a bootstrap can use the result.
+///
+/// An item among the `successors` must get its copy, or the app would lose the data that the last backup has for it.
+pub(crate) async fn make_interim(
+    api: &ApiState,
+    backup: &StoredBackup,
+    place: BackupLocation,
+    known: &BTreeSet<String>,
+    successors: &[String],
+) -> Result<()> {
+    let expected_bytes = location::used_bytes(api).await?;
+    let run = Run { api, backup, options: BackupOptions::default(), place, expected_bytes };
+    let contents = run.save_platform().await?;
+
+    let mut items = run.items_to_save().await?;
+    items.retain(|item| !known.contains(&item.listed.id));
+    let mut written = Vec::new();
+    for item in &items {
+        written.extend(run.save_item(item).boxed().await?);
+    }
+
+    let marking = async {
+        let copies = copies::list(&mut *api.sql().await?, None).await?.into_iter().map(|copy| copy.summary);
+        let mut failed = copies.filter(|copy| copy.backup == backup.id && !copy.state.has_data());
+        if let Some(copy) = failed.find(|copy| successors.contains(&copy.item)) {
+            return Err(failure(format!("{} has no copy", copy.description)));
+        }
+        run.prove_platform(&contents).await?;
+        run.place.mark_good(&backup.id).await
+    };
+    let marked = marking.boxed().await;
+    run.prove_items(written).boxed().await.and(marked)
+}
+
 pub(crate) async fn set_state(api: &ApiState, id: &str, state: BackupState, error: &str) -> Result<()> {
     let is_ours = queries::set_state(&mut *api.sql().await?, id, state, error).await?;
     if is_ours { Ok(()) } else { Err(failure("another controller has taken over")) }
@@ -158,9 +194,10 @@ impl Run<'_> {
             return Ok((self.write_copy(item, Precision::Exact).await?, None));
         }
 
+        let target = Target::prepare(self.api, &self.backup.id, item, &self.place).boxed().await?;
         let mut reason = String::new();
         for _ in 0..MAX_EXACT_ATTEMPTS {
-            match self.write_copy(item, Precision::Exact).await {
+            match self.write_volume(item, target.as_ref(), Precision::Exact).boxed().await {
                 Ok(contents) => return Ok((contents, None)),
                 Err(err) => reason = err.message(),
             }
@@ -171,16 +208,31 @@ impl Run<'_> {
 
         // The mark comes first, so that no interruption can leave this copy without it.
         self.place.mark_unproven(&self.backup.id, &item.listed.id).await?;
-        let contents = self.write_copy(item, Precision::BestEffort).await?;
+        let contents = self.write_volume(item, target.as_ref(), Precision::BestEffort).boxed().await?;
         Ok((contents, Some(format!("its files may be from different moments: {reason}"))))
     }
 
+    /// Only a large volume has a `target`. The size of its copy is what this backup has added to the repository.
+    async fn write_volume(&self, item: &Item, target: Option<&Target>, precision: Precision) -> Result<Contents> {
+        let Some(target) = target else { return self.write_copy(item, precision).await };
+        let ItemData { contents, data } = item.read(self.api, precision, VolumeFormat::PlainTar).await?;
+        let (snapshot, uploaded_bytes) = target.save(self.api, self.name_of(item), data).await?;
+
+        let size = self.place.write(self.api, self.name_of(item), snapshot.to_archive(&contents), 0).await?;
+        copies::set_contents(&mut *self.api.sql().await?, self.name_of(item), &contents, size + uploaded_bytes).await?;
+        Ok(contents)
+    }
+
     async fn write_copy(&self, item: &Item, precision: Precision) -> Result<Contents> {
-        let copy = item.read(self.api, precision).await?;
+        let copy = item.read(self.api, precision, VolumeFormat::CompressedTar).await?;
         let contents = copy.contents.clone();
 
         let size = self.place.write(self.api, self.name_of(item), copy.into_archive(), self.expected_bytes).await?;
         copies::set_contents(&mut *self.api.sql().await?, self.name_of(item), &contents, size).await?;
+        for omission in &contents.left_out {
+            let text = format!("{omission} ({})", item.listed.description);
+            queries::add_left_out(&mut *self.api.sql().await?, &self.backup.id, &text).await?;
+        }
         Ok(contents)
     }
 
@@ -221,10 +273,16 @@ impl Run<'_> {
             Ok(None) => return Verdict::Bad(queries::MISSING.to_owned()),
             Err(err) => return Verdict::Untested(err.message()),
         };
-        match ItemData::from_archive(archive).await {
+        let verdict = match ItemData::from_archive(archive).await {
             Ok(copy) => prover.prove(copy).boxed().await,
             Err(err) => Verdict::Bad(err.to_string()),
+        };
+        if item.listed.kind != ItemKind::Volume || !matches!(verdict, Verdict::Good) {
+            return verdict;
         }
+
+        let proven = large_volumes::prove(self.api, &self.backup.id, &item.listed.id).boxed().await;
+        proven.unwrap_or_else(|err| Verdict::Untested(err.message()))
     }
 
     async fn record(&self, item: &Item, state: CopyState, error: &str) -> Result<()> {

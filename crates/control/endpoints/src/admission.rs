@@ -139,7 +139,7 @@ fn begin_entry(caller: &Caller, operation: &Operation, headers: &HeaderMap) {
 
 /// Returns the time limit for the response, or for the start of a stream.
 fn timeout_for(api: &ApiState, method: &Method, path: &str) -> Duration {
-    if (*method == Method::POST && (path.ends_with("/resources") || path.ends_with("/copy")))
+    if (*method == Method::POST && ["/resources", "/copy", "/log-replays"].iter().any(|end| path.ends_with(end)))
         || (*method == Method::PUT && path.ends_with("/dump"))
     {
         return COPY_TIMEOUT;

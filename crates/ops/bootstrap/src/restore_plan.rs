@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// The time of a copy is rounded down to a second, and its dump takes its snapshot a moment after that time.
 const SNAPSHOT_MARGIN: TimeDelta = TimeDelta::seconds(3);
+const UNLOGGED_TABLES: &str = "a replay leaves PostgreSQL's unlogged tables empty: to get their rows, \
+    restore a backup with --backup-id, or name the resources in SKIP_REPLAYS";
 
 /// The choice that a resumed bootstrap keeps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -87,6 +89,10 @@ impl RestorePlan {
             if let Some(replay) = item.server.clone().zip(replay_time) {
                 replays.entry(replay).or_default().push(item);
             }
+        }
+
+        if replays.keys().any(|(server, _)| server.contains(Engine::POSTGRES.process)) {
+            lines.push(UNLOGGED_TABLES.to_owned());
         }
         Self { point, replays, lines }
     }
@@ -231,6 +237,7 @@ mod tests {
         let expected = [
             "unknown does not come back, because the platform's copy lacks it",
             "uncopied replays its log up to 1970-01-01T05:00:00Z",
+            UNLOGGED_TABLES,
         ];
         assert_eq!(plan.lines[1..], expected);
     }

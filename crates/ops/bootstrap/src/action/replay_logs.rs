@@ -17,6 +17,8 @@ use crate::restore_plan::Item;
 const MAX_DATABASES_PER_REPLAY: usize = 1000;
 /// Is among the members that are done while a database in the platform's server may be half replaced.
 const REPLACING_IN_PLATFORM: &str = "replacing-in-platform";
+/// Begins a note among the members that are done, as `note ID TEXT`. A resumed run must still report a lost log.
+const NOTE: &str = "note ";
 
 /// The data step of a restore, while it replays logs.
 pub(super) struct Replays<'a> {
@@ -28,9 +30,9 @@ pub(super) struct Replays<'a> {
 }
 
 impl Replays<'_> {
-    /// Returns a note for each database that is left to its copy after all.
-    pub(super) async fn run(mut self, context: &mut Context<'_>) -> Result<Vec<String>> {
-        let (Some(plan), Some(source)) = (context.restore_plan, &context.options.bucket) else { return Ok(Vec::new()) };
+    /// Prints and saves a note for each database that is left to its copy after all.
+    pub(super) async fn run(mut self, context: &mut Context<'_>) -> Result<()> {
+        let (Some(plan), Some(source)) = (context.restore_plan, &context.options.bucket) else { return Ok(()) };
         let skipped = context.env_var("SKIP_REPLAYS").unwrap_or_default();
         let is_skipped = |item: &Item| skipped.split(',').any(|id| id == "all" || id == item.id);
 
@@ -38,7 +40,6 @@ impl Replays<'_> {
         request.destination = source.destination.clone();
         request.writer = plan.point.writer().to_owned();
 
-        let mut notes = Vec::new();
         for ((server, time), items) in &plan.replays {
             let items: Vec<_> = items.iter().filter(|item| self.is_waiting(item)).collect();
             let may_be_incomplete = server == PLATFORM_SERVER && self.done.contains(REPLACING_IN_PLATFORM);
@@ -50,17 +51,26 @@ impl Replays<'_> {
                 refuse_failures(&items, &failures)?;
             }
 
-            for item in items.into_iter().filter(|item| !self.done.contains(&item.id)) {
+            for item in items {
+                let prefix = format!("{NOTE}{} ", item.id);
+                self.done.retain(|entry| !entry.starts_with(&prefix));
+                if self.done.contains(&item.id) {
+                    continue;
+                }
+
                 let reason = failures.get(&item.id).map_or("it is in SKIP_REPLAYS", String::as_str);
                 let outcome = match item.copied_at {
                     _ if may_be_incomplete => "may be incomplete after an interrupted replay".to_owned(),
                     Some(time) => format!("has only its copy of {}", GoTime::from(time)),
                     None => "has no data".to_owned(),
                 };
-                notes.push(format!("{} {outcome}, because its log was not replayed: {reason}", item.description));
+                let note = format!("{} {outcome}, because its log was not replayed: {reason}", item.description);
+                context.info(&note);
+                self.done.insert(prefix + &note);
             }
+            context.save_plan(self.done)?;
         }
-        Ok(notes)
+        Ok(())
     }
 
     fn saved(&self, id: &str) -> Option<&SavedDatabase> {
@@ -92,7 +102,12 @@ impl Replays<'_> {
             let failures = match self.controller.replay_log(&request).await {
                 // The databases of an instance can still get their copies.
                 Err(err) if server != PLATFORM_SERVER => ids.iter().map(|id| (id.clone(), with_causes(&err))).collect(),
-                failures => failures.with_context(|| "replay the platform's log (repeat the command)".into())?,
+                failures => failures.with_context(|| {
+                    format!(
+                        "replay the log of {server} (repeat the command; to keep the copies, set SKIP_REPLAYS={})",
+                        ids.join(",")
+                    )
+                })?,
             };
             if has_marked {
                 self.done.remove(REPLACING_IN_PLATFORM);
@@ -112,6 +127,12 @@ impl Replays<'_> {
     }
 }
 
+/// Returns the notes of all runs, except for the databases that a later run has replayed.
+pub(super) fn notes(done: &BTreeSet<String>) -> Vec<&str> {
+    let notes = done.iter().filter_map(|entry| entry.strip_prefix(NOTE)?.split_once(' '));
+    notes.filter(|(id, _)| !done.contains(*id)).map(|(_, text)| text).collect()
+}
+
 /// Somebody who has asked for a time must decide whether the apps may start on older data.
 fn refuse_failures(items: &[&Item], failures: &BTreeMap<String, String>) -> Result<()> {
     let Some((item, reason)) = items.iter().find_map(|item| Some((item, failures.get(&item.id)?))) else {
@@ -123,4 +144,13 @@ fn refuse_failures(items: &[&Item], failures: &BTreeMap<String, String>) -> Resu
         item.description,
         ids.join(",")
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_resumed_bootstrap_still_names_the_database_that_has_lost_its_log() {
+        let done = ["postgres-a", "note a it has only its copy", "b", "note b it has no data"];
+        assert_eq!(super::notes(&done.map(str::to_owned).into()), ["it has only its copy"]);
+    }
 }

@@ -10,7 +10,7 @@ use flynn_types::network::{self, NetworkPolicy};
 use serde::Deserialize;
 
 use super::outcome::Outcome;
-use super::replay_logs::Replays;
+use super::replay_logs::{self, Replays};
 use crate::context::Context;
 use crate::error::{Result, ResultExt as _, failure};
 
@@ -43,7 +43,7 @@ impl RestoreData {
         };
 
         let replays = Replays { controller: &controller, contents, resources: &resources, done: &mut done };
-        let notes = Box::pin(replays.run(context)).await?;
+        Box::pin(replays.run(context)).await?;
 
         for saved in &contents.databases {
             let resource = resources.iter().find(|it| it.id == saved.resource && !done.contains(&it.id));
@@ -76,7 +76,7 @@ impl RestoreData {
                 context.info(&format!("not in the backup: {text}"));
             }
         }
-        notes.iter().for_each(|note| context.info(note));
+        replay_logs::notes(&done).into_iter().for_each(|note| context.info(note));
         Ok(Outcome::empty())
     }
 }

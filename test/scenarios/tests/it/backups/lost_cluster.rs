@@ -27,10 +27,11 @@ const ONE_OF_EVERYTHING: &str = "flynn create -r '' blog; flynn link blog; flynn
     flynn cluster log-sink add syslog syslog://127.0.0.1:5140";
 
 /// Paths with these parts tell of hosts, jobs and the past, or make a backup. Every other list must come back, also a new one.
-const NOT_COMPARED: [&str; 19] = [
+const NOT_COMPARED: [&str; 20] = [
     "/usage",
     "jobs",
     "/hosts",
+    "/inventory",
     "/log",
     "metrics",
     "stats",
@@ -285,7 +286,8 @@ mod slow {
 
         let platform = Platform::hosts_with_engines(three_hosts(), DatabaseApp::IMAGES).unwrap();
         let output = Access::new(&platform, &store).restore(&key, "");
-        assert_eq!(output.matches("because its log was not replayed").count(), 1, "{output}");
+        let mut notes = output.lines().filter(|line| line.contains("because its log was not replayed")).peekable();
+        assert!(notes.peek().is_some() && notes.all(|line| line.contains("of notes has only its copy")), "{output}");
 
         let user = User::at(&platform).unwrap();
         let shell = Repository::new(&platform, &user, "shell");
