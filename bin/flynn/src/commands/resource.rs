@@ -113,7 +113,8 @@ async fn provision(
     if output::stderr_is_terminal() {
         output::message("Creating the resource, and its servers if it needs new ones. This continues if you leave.");
     }
-    let resource = controller.add_resource_with(app, provider, name, options).await?;
+    let added = controller.add_resource_with(app, provider, name, options).await;
+    let resource = added.map_err(|err| restore::suggest_new_server(err, options))?;
 
     // An older cluster, or an operator's own provider, ignores the options and makes an empty database.
     if *options != ResourceOptions::default() && TenantId::parse(&resource.external_id).is_none() {

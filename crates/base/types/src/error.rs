@@ -40,6 +40,8 @@ const CODES: [(ErrorCode, &str, u16); 13] = [
     (ErrorCode::Unknown, "unknown_error", 500),
 ];
 
+const NO_PRIMARY: &str = "no_primary";
+
 impl ErrorCode {
     /// The code on the wire.
     pub fn as_str(&self) -> &str {
@@ -96,6 +98,22 @@ impl ApiError {
     /// `conflict`
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::Conflict, message)
+    }
+
+    /// `conflict` with the cause `no_primary` as detail: a database server has had no writable primary for longer than a
+    /// failover takes.
+    pub fn no_primary(server: &str, reason: &str) -> Self {
+        let message = format!("the database server {server} takes no writes: {reason}");
+        Self::conflict(message).with_detail(serde_json::json!({ "cause": NO_PRIMARY }))
+    }
+
+    /// Recognises the error of [`Self::no_primary`].
+    pub fn is_no_primary(&self) -> bool {
+        match &self.detail {
+            Some(detail) => detail["cause"] == NO_PRIMARY,
+            // Controllers of earlier releases send only the words.
+            None => self.code == ErrorCode::Conflict && self.message.contains(" takes no writes: "),
+        }
     }
 
     /// `validation_error` on a field: message `<field> <text>` and the field's name as detail. An empty field leaves
@@ -174,6 +192,14 @@ mod tests {
         let body = r#"{"code":"teapot","message":"m","retry":true}"#;
         let error: ApiError = serde_json::from_str(body).unwrap();
         assert_eq!((serde_json::to_string(&error).unwrap().as_str(), error.status()), (body, 500));
+    }
+
+    #[test]
+    fn a_lost_server_is_recognised_by_its_cause_or_by_the_words_of_an_earlier_controller() {
+        let error = ApiError::no_primary("db", "it does not exist");
+        assert!(ApiError { message: "other words".to_owned(), ..error.clone() }.is_no_primary());
+        assert!(ApiError { detail: None, ..error }.is_no_primary());
+        assert!(!ApiError::internal("cannot load the dump: this database takes no writes: too large").is_no_primary());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use flynn_backup::redirect::Redirect;
 use flynn_core::app_data::AppData;
 use flynn_store::{self as store, Result};
 use flynn_types::controller::{App, Release, ResourceAttachment};
@@ -49,16 +50,10 @@ impl<'a> OwnVariables<'a> {
     ///
     /// A lone password stays too, because nothing says which other variables have the host and the user that go with it.
     pub(crate) fn redirect_urls(&mut self, copy: &Env) {
-        let Some(password) = password_of(self.attachment) else { return };
-
-        for (name, url) in &self.attachment.resource.env {
-            let Some(old) = without_scheme(url).filter(|address| address.contains(password)) else { continue };
-            let Some(new) = copy.get(name).and_then(|url| without_scheme(url)) else { continue };
-
-            let of_processes = self.release.processes.values_mut().flat_map(|process| process.env.values_mut());
-            for value in self.release.env.values_mut().chain(of_processes) {
-                *value = value.replace(old, new);
-            }
+        let redirect = Redirect { old: &self.attachment.resource.env, new: copy };
+        let of_processes = self.release.processes.values_mut().flat_map(|process| process.env.values_mut());
+        for value in self.release.env.values_mut().chain(of_processes) {
+            *value = redirect.urls(value);
         }
     }
 
@@ -73,8 +68,4 @@ impl<'a> OwnVariables<'a> {
 fn password_of(attachment: &ResourceAttachment) -> Option<&str> {
     let engine = Engine::of_provider(&attachment.provider_name)?;
     attachment.resource.env.get(engine.password_variable).map(String::as_str).filter(|password| !password.is_empty())
-}
-
-fn without_scheme(url: &str) -> Option<&str> {
-    url.split_once("://").map(|(_, address)| address)
 }

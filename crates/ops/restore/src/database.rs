@@ -64,7 +64,7 @@ impl<'a> Databases<'a> {
         Ok(Self { saved, env, protected })
     }
 
-    async fn connect(&self) -> Result<PgConnection> {
+    pub(crate) async fn connect(&self) -> Result<PgConnection> {
         self.connect_to("postgres").await
     }
 

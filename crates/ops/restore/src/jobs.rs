@@ -1,8 +1,8 @@
 //! Stops an app for its switch, watches it start, and puts it back as it was.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use flynn_backup::uptime::Uptime;
 use flynn_controller_client::{Client, ClientError};
 use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, Formation, Job, JobState, ResourceAttachment, Volume, VolumeMount,
@@ -75,17 +75,12 @@ impl Snapshot {
 
         let seconds = if saved.deploy_timeout > 0 { saved.deploy_timeout } else { DEFAULT_DEPLOY_TIMEOUT };
         let deadline = Instant::now() + Duration::from_secs(seconds.unsigned_abs().into()) + saved.min_uptime();
-        let (mut up, mut up_since) = (BTreeSet::new(), Instant::now());
+        let (mut uptime, started_at) = (Uptime::new(saved.min_uptime()), Instant::now());
         loop {
             let mut jobs = client.jobs(&self.app.id).await.with_context(|| format!("watch app {name} start"))?;
             jobs.retain(|job| !job.kind.is_empty() && self.jobs.iter().all(|old| old.uuid != job.uuid));
 
-            let now_up: BTreeSet<_> =
-                jobs.iter().filter(|job| job.state == Some(JobState::Up)).map(|job| job.uuid.clone()).collect();
-            if now_up != up {
-                (up, up_since) = (now_up, Instant::now());
-            }
-            if up.len() >= desired && up_since.elapsed() >= saved.min_uptime() {
+            if uptime.is_reached(&jobs, desired, started_at.elapsed()) {
                 return Ok(());
             }
 

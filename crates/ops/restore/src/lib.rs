@@ -18,6 +18,7 @@
 //! restore reports an interrupted one and repeats it.
 //!
 //! **Invariant:** a restore drops only databases that it has loaded itself, and changes the rows of no app outside its plan.
+//! **Invariant:** only one restore at a time works on an app ([`lock`]).
 //! **Invariant:** the cluster is unchanged until the client confirms the plan.
 //! **Invariant:** only the local copy of the old cluster is modified; its bucket is only read.
 
@@ -33,6 +34,7 @@ mod error;
 mod files;
 mod ids;
 mod jobs;
+mod lock;
 mod network;
 mod plan;
 mod releases;
@@ -117,9 +119,37 @@ pub async fn run(config: &Config) -> Result<bool> {
     send_line(&serde_json::to_string(&plan.describe(&live)).with_context(|| "write the plan".into())?)?;
     let is_confirmed = read_line(&mut input).await?.is_some_and(|reply| reply.trim() == CONFIRMED);
     let is_new_cluster = live.apps.iter().all(|it| it.app.is_system());
-    let is_complete = !is_confirmed || carry_out(&plan, &saved, &server, &cluster, is_new_cluster).await?;
+    let is_complete = !is_confirmed || carry_out_alone(&plan, &saved, &server, &cluster, is_new_cluster).await?;
     send_line(FINISHED)?;
     Ok(is_complete)
+}
+
+/// Like [`carry_out`], unless another restore is working on one of the apps.
+async fn carry_out_alone<'a>(
+    plan: &'a Plan<'a>,
+    saved: &'a SavedCluster,
+    server: &'a scratch::Server,
+    cluster: &'a Cluster,
+    is_new_cluster: bool,
+) -> Result<bool> {
+    let mut names = Vec::new();
+    for app in plan.groups().into_iter().flatten() {
+        names.push(app.existing().map_or(&app.saved.app.name, |it| &it.app.name).as_str());
+    }
+
+    let mut locks = lock::AppLocks::new(database::Databases::new(server, &cluster.env)?, names);
+    if let Some(name) = locks.acquire().await? {
+        report(&format!(
+            "Nothing was changed: another restore is working on the app {name}. Wait until it has ended; \
+             `flynn -a postgres ps` lists its job."
+        ));
+        return Ok(false);
+    }
+
+    tokio::select! {
+        is_complete = Box::pin(carry_out(plan, saved, server, cluster, is_new_cluster)) => is_complete,
+        never = locks.keep() => match never {},
+    }
 }
 
 /// Returns `false` if an app was refused or has failed.

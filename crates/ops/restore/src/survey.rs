@@ -10,9 +10,6 @@ use flynn_types::engine::{InstanceName, TenantId};
 use crate::access;
 use crate::saved::SavedApp;
 
-/// The controller says this about a server that has had no primary for longer than a failover takes.
-const NO_PRIMARY: &str = "takes no writes";
-
 #[derive(Debug, Default)]
 pub(crate) struct LiveCluster {
     pub(crate) apps: Vec<LiveApp>,
@@ -76,7 +73,7 @@ async fn is_broken(client: &Client, instance: &App, resources: &[Resource]) -> R
     let mut tenants = resources.iter().filter(|resource| instance_of(resource) == InstanceName::of(instance));
     if let Some((app, tenant)) = tenants.find_map(|tenant| Some((tenant.apps.first()?, tenant))) {
         let usage = client.database_usage(app, &tenant.id).await;
-        return Ok(usage.is_err_and(|err| err.to_string().contains(NO_PRIMARY)));
+        return Ok(matches!(usage, Err(ClientError::Status { error, .. }) if error.is_no_primary()));
     }
 
     // The controller starts an instance that has never had a job.

@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use flynn_backup::redirect::{Redirect, host_of};
 use flynn_types::controller::{Release, Resource};
 
 type Env = BTreeMap<String, String>;
-
-/// The ends of the names of the variables that differ between two databases in one server.
-const CREDENTIALS: [&str; 4] = ["USER", "DATABASE", "PASSWORD", "PWD"];
-/// A shorter text could occur in a variable by chance. Providers choose 32 digits.
-const MIN_CREDENTIAL_LEN: usize = 16;
 
 pub(crate) struct Redirection {
     old: Env,
@@ -46,23 +42,8 @@ impl Redirection {
 
     /// Replaces the credentials and the server in a value that the user has written.
     fn redirect(&self, value: &str) -> String {
-        let mut redirected = value.to_owned();
-        for (name, old) in &self.old {
-            let is_credential = CREDENTIALS.iter().any(|end| name.ends_with(end)) && old.len() >= MIN_CREDENTIAL_LEN;
-            if let Some(new) = self.new.get(name).filter(|_| is_credential) {
-                redirected = redirected.replace(old, new);
-            }
-        }
-
-        match host_of(&self.old).zip(host_of(&self.new)) {
-            Some((old, new)) if redirected != value || self.is_alone_in_server => redirected.replace(old, new),
-            _ => redirected,
-        }
+        Redirect { old: &self.old, new: &self.new }.credentials(value, self.is_alone_in_server)
     }
-}
-
-fn host_of(env: &Env) -> Option<&String> {
-    env.iter().find(|(name, _)| name.ends_with("HOST")).map(|(_, host)| host).filter(|host| !host.is_empty())
 }
 
 /// Changes every variable that leads to a replaced database. Returns `false` if the release would also work unchanged, because

@@ -8,6 +8,7 @@ use flynn_scenarios::{CHANGE_TIMEOUT, CommandOutput, Platform, User};
 use http::Method;
 use serde_json::Value;
 
+use crate::databases::wait_for_output;
 use crate::released_state_opens::samples_of;
 use crate::users_push_code::{Repository, assert_contains};
 
@@ -83,6 +84,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     a_backup_for_a_recipient_needs_its_key(&platform, &user);
     everything_changes(&platform, &user, &site);
     nothing_changes_without_confirmation(&platform, &user, &backup);
+    a_second_restore_of_the_app_is_refused(&site, &backup);
     a_restore_is_interrupted(&platform, &user, &backup);
     let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]);
     let left = ", which an earlier restore has left unfinished";
@@ -171,6 +173,19 @@ fn nothing_changes_without_confirmation(platform: &Platform, user: &User<'_>, ba
     }
     assert_eq!(rows(user, "site", "birds"), "0");
     wait_for_page(platform, "site.demo.localhost", "changed");
+}
+
+/// A session that holds the app's lock stands in for the first restore, whose timing a test cannot choose.
+fn a_second_restore_of_the_app_is_refused(site: &Repository<'_>, backup: &Path) {
+    let psql = "flynn -a postgres pg psql -- -d postgres -Atq";
+    let locks = "pg_locks WHERE locktype = 'advisory' AND classid = hashtext('flynn-restore')::oid";
+    let hold = "SELECT pg_advisory_lock(hashtext('flynn-restore'), hashtext('site')), pg_sleep(600)";
+    site.run(&format!("{psql} -c \"{hold}\" >/dev/null 2>&1 </dev/null &"));
+    wait_for_output(site, &format!("{psql} -c \"SELECT count(*) FROM {locks}\""), "1");
+
+    let refusal = site.refused(&format!("flynn cluster restore -q -y --file {}", backup.display()));
+    assert_contains(&refusal, &["Nothing was changed: another restore is working on the app site"]);
+    site.run(&format!("{psql} -c \"SELECT pg_terminate_backend(pid) FROM {locks}\""));
 }
 
 /// Kills the restore job while the app is half replaced.

@@ -1,6 +1,6 @@
 //! `flynn resource restore`
 
-use flynn_controller_client::Client;
+use flynn_controller_client::{Client, ClientError};
 use flynn_types::backup::{CopyState, LATEST};
 use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::{ResourceOptions, TenantId};
@@ -40,8 +40,7 @@ pub(super) async fn run(
     if !arguments.has("--replace") {
         let options = options_of_copy(controller, &old, point, target).await?;
         let name = arguments.value("--as").unwrap_or_default();
-        let added = add(controller, app, &old.resource.provider_id, name, &options).await;
-        return added.map_err(|failure| if options.dedicated { failure } else { suggest_new_server(failure) });
+        return add(controller, app, &old.resource.provider_id, name, &options).await;
     }
 
     refuse_shared(&old)?;
@@ -105,15 +104,17 @@ async fn options_of_copy(
     })
 }
 
-/// The advice is part of the text, because a hint appears only on a terminal.
-fn suggest_new_server(failure: Failure) -> Failure {
-    match failure {
-        Failure::Message { text, hint } if text.contains("takes no writes") => Failure::Message {
-            text: format!("{text}. To restore into a new server, add --dedicated, and --memory for its size"),
-            hint,
-        },
-        other => other,
+/// Advises a new server if that of a restore is lost. The advice is part of the text, because a hint appears only on a terminal.
+pub(super) fn suggest_new_server(mut err: ClientError, options: &ResourceOptions) -> ClientError {
+    let is_restore = options.backup.is_some() || options.at.is_some();
+    if let ClientError::Status { error, .. } = &mut err
+        && error.is_no_primary()
+        && is_restore
+        && !options.dedicated
+    {
+        error.message.push_str(". To restore into a new server, add --dedicated, and --memory for its size");
     }
+    err
 }
 
 /// Returns the only main resource. A Redis beside a database does not count.

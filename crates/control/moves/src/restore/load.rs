@@ -46,7 +46,7 @@ async fn check_takes_writes(api: &ApiState, old: &Resource, instance: InstanceNa
     }
 
     match flynn_instances::primary(api, &instance.to_string()).await {
-        Err(Error::Api(mut error)) if !error.retry => {
+        Err(Error::Api(mut error)) if error.is_no_primary() => {
             error.message.push_str(". To restore into a new server, add --dedicated, and --memory for its size");
             Err(error.into())
         }

@@ -1,8 +1,8 @@
-//! Watches the app's new jobs, as a deployment does. A job without a service is up before it has tried its database.
+//! Watches the app's new jobs, as a deployment does.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use flynn_backup::uptime::Uptime;
 use flynn_core::ApiState;
 use flynn_store::{self as store, HasUuid as _, Result};
 use flynn_types::controller::{App, Job, JobState};
@@ -21,7 +21,7 @@ pub(super) async fn wait_until_proven(api: &ApiState, app: &App) -> Result<()> {
     let deadline = Instant::now() + app.min_uptime() + SETTLE_TIMEOUT;
     // The scheduler has replaced the jobs that ended before all were up.
     let (_, earlier_exits) = live_and_ended_jobs(api, app).await?;
-    let (mut stable_jobs, mut stable_since) = (BTreeSet::new(), Instant::now());
+    let (mut uptime, started_at) = (Uptime::new(app.min_uptime()), Instant::now());
 
     while Instant::now() < deadline {
         let (live, mut ended) = live_and_ended_jobs(api, app).await?;
@@ -33,11 +33,7 @@ pub(super) async fn wait_until_proven(api: &ApiState, app: &App) -> Result<()> {
             return Err(ApiError::conflict(text).into());
         }
 
-        let are_up = live.iter().all(|job| job.state == Some(JobState::Up));
-        let ids: BTreeSet<_> = live.into_iter().map(|job| job.uuid).collect();
-        if !are_up || ids != stable_jobs {
-            (stable_jobs, stable_since) = (ids, Instant::now());
-        } else if stable_since.elapsed() >= app.min_uptime() {
+        if uptime.is_reached(&live, live.len(), started_at.elapsed()) {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
