@@ -1,4 +1,4 @@
-//! Requests about one user and database of an instance. Only the primary answers them.
+//! Requests about one user and database of an instance. Only the writable primary makes changes.
 
 use std::time::Duration;
 

@@ -6,37 +6,40 @@ use std::sync::Arc;
 
 use flynn_archive::Key;
 use flynn_types::backup::Destination;
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::buffered::BufWriter;
+use futures_util::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
-use tokio::io::AsyncWriteExt as _;
 
 use crate::copies::{self, Candidate, ItemData};
 use crate::streams::{self, Chunks};
-use crate::{names, providers};
+use crate::upload::Uploader;
+use crate::{names, providers, restic};
 
 const MIN_PART_BYTES: u64 = 8 << 20;
 /// Half of what stores allow for one object.
 const PLANNED_PARTS: u64 = 5000;
-const MAX_CONCURRENT_PARTS: usize = 2;
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Bucket {
-    store: Arc<dyn ObjectStore>,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) uploader: Arc<Uploader>,
+    destination: Arc<Destination>,
     key: Key,
 }
 
 /// The library's messages already have their causes, and may quote a whole page.
-fn store_error(err: impl std::fmt::Display) -> io::Error {
+pub(crate) fn store_error(err: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("the destination failed: {:.500}", err.to_string().replace(char::is_control, " ")))
 }
 
 impl Bucket {
     /// Sends no request yet.
     pub fn open(destination: &Destination) -> io::Result<Self> {
-        Ok(Self { store: providers::connect(destination)?, key: destination.key.expose().parse()? })
+        let store = providers::connect(destination)?;
+        let uploader = Arc::new(Uploader::new(destination.clone(), store.clone()));
+        let key = destination.key.expose().parse()?;
+        Ok(Self { store, uploader, destination: Arc::new(destination.clone()), key })
     }
 
     /// Fails unless the credentials allow everything that backups and restores do.
@@ -51,25 +54,14 @@ impl Bucket {
     /// An object can have 78 GiB, or twice `expected_bytes` if that is more.
     pub async fn write(&self, name: &str, plain: Chunks, expected_bytes: u64) -> io::Result<()> {
         let recipients = self.key.recipients();
-        let mut encrypted = streams::transform(plain, move |input, output| {
+        let encrypted = streams::transform(plain, move |input, output| {
             let mut output = recipients.encrypt(output)?;
             io::copy(input, &mut output)?;
             output.finish().map(drop)
         });
 
         let part_bytes = MIN_PART_BYTES.max(expected_bytes / PLANNED_PARTS) as usize;
-        let mut upload = BufWriter::with_capacity(self.store.clone(), name.into(), part_bytes)
-            .with_max_concurrency(MAX_CONCURRENT_PARTS);
-        loop {
-            match encrypted.next().await {
-                Some(Ok(chunk)) => upload.put(chunk).await.map_err(store_error)?,
-                Some(Err(err)) => {
-                    let _ = upload.abort().await; // a rule of the bucket removes what is left
-                    return Err(err);
-                }
-                None => return upload.shutdown().await.map_err(store_error),
-            }
-        }
+        Box::pin(self.uploader.upload(&name.into(), encrypted, part_bytes)).await
     }
 
     /// Fetches range by range, so the reader may pause for as long as it likes.
@@ -102,7 +94,7 @@ impl Bucket {
         }
     }
 
-    async fn list(&self, folder: &str) -> io::Result<BTreeSet<String>> {
+    pub(crate) async fn list(&self, folder: &str) -> io::Result<BTreeSet<String>> {
         let objects = self.store.list(Some(&folder.into()));
         objects.map_ok(|object| object.location.to_string()).try_collect().await.map_err(store_error)
     }
@@ -114,7 +106,8 @@ impl Bucket {
         Ok(listing)
     }
 
-    async fn good_backups(&self) -> io::Result<Vec<String>> {
+    /// Returns the ids of the backups that have passed their proof, oldest first.
+    pub async fn good_backups(&self) -> io::Result<Vec<String>> {
         Ok(names::good_backups(&self.list(names::FOLDER).await?))
     }
 
@@ -136,22 +129,18 @@ impl Bucket {
         }))
     }
 
-    async fn open_copy(self, id: String, is_named: bool, item: String) -> io::Result<Option<(Candidate, ItemData)>> {
+    pub(crate) async fn open_copy(
+        self,
+        id: String,
+        is_named: bool,
+        item: String,
+    ) -> io::Result<Option<(Candidate, ItemData)>> {
         let listing = self.list(&format!("{}/{item}", names::ITEMS_FOLDER)).await?;
         let candidates = names::candidates(&listing, &id, &item);
         let Some(chosen) = copies::choose(candidates, is_named.then_some(&id)) else { return Ok(None) };
 
         let archive = self.read(&names::copy(&chosen.backup, &item)).await?;
-        Ok(Some((chosen, ItemData::from_archive(archive).await?)))
-    }
-
-    /// Returns the id of the newest backup that has passed its proof.
-    pub async fn last_good_backup(&self) -> io::Result<String> {
-        match names::newest(self.good_backups().await?) {
-            Ok(id) => id.ok_or_else(|| io::Error::other("it has no good backup")),
-            Err([one, other]) => Err(io::Error::other(format!(
-                "two clusters have written there side by side: choose {one} or {other} with --backup-id"
-            ))),
-        }
+        let copy = ItemData::from_archive(archive).await?;
+        Ok(Some((chosen, restic::with_destination(copy, &self.destination).await?)))
     }
 }

@@ -4,15 +4,19 @@
 //! stored backup has only the platform, and lists the other items in [`ITEMS`].
 
 use std::io;
+use std::time::Duration;
 
 use flynn_backup::complete::{self, CONTENTS, ITEMS, ListedItem};
 use flynn_types::backup::Contents;
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::de::DeserializeOwned;
 
 use crate::members;
-use crate::streams::Chunks;
+use crate::streams::{self, Chunks};
 use crate::writer::ArchiveWriter;
+
+/// A client gives up on a download that is silent for two minutes.
+const NOTE_INTERVAL: Duration = Duration::from_secs(45);
 
 /// The description and the data of one database or volume.
 pub struct ItemData {
@@ -93,9 +97,12 @@ where
             };
             contents.left_out.retain(|text| !text.starts_with(&description));
 
-            writer.add(&copy.member()?, copy.data).await.map_err(unreadable)?;
+            let member = copy.member()?;
+            let data = wait_for_data(copy.data, &writer, &description).await.map_err(unreadable)?;
+            writer.add(&member, data).await.map_err(unreadable)?;
             contents.databases.extend(copy.contents.databases);
             contents.volumes.extend(copy.contents.volumes);
+            contents.left_out.extend(copy.contents.left_out.iter().map(|text| format!("{text} ({description})")));
             if chosen.backup != id {
                 let note = format!("its own copy of {description}, so the copy of {} is used", chosen.backup);
                 contents.left_out.push(note);
@@ -106,6 +113,17 @@ where
         }
         writer.add_json(CONTENTS, &contents).await
     })
+}
+
+/// The first byte of a large volume comes only after all its files were fetched.
+async fn wait_for_data(data: Chunks, writer: &ArchiveWriter, description: &str) -> io::Result<Chunks> {
+    let mut data = data.fuse();
+    loop {
+        match tokio::time::timeout(NOTE_INTERVAL, data.try_next()).await {
+            Ok(first) => return Ok(streams::from_bytes(first?.unwrap_or_default()).chain(data).boxed()),
+            Err(_) => writer.note_taker()(format!("Fetching {description}...\n").as_bytes()),
+        }
+    }
 }
 
 /// Copies all members except the two that it returns.

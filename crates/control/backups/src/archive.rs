@@ -13,7 +13,7 @@ use flynn_types::backup::{BackupOptions, Contents, ItemKind};
 use tokio::sync::oneshot;
 
 use crate::failure::failure;
-use crate::items::{self, Item, Listing, Precision};
+use crate::items::{self, Item, Listing, Precision, VolumeFormat};
 use crate::{job, system_apps};
 
 /// Scripts know these words from earlier clients.
@@ -105,10 +105,11 @@ async fn add_item(
     } else if was_deleted(api, &item.listed).await? {
         contents.left_out.push(format!("{description}, which was deleted during the backup"));
     } else {
-        let copy = item.read(api, Precision::BestEffort).await?;
+        let copy = item.read(api, Precision::BestEffort, VolumeFormat::CompressedStream).await?;
         writer.add(&copy.member()?, copy.data).await?;
         contents.databases.extend(copy.contents.databases);
         contents.volumes.extend(copy.contents.volumes);
+        contents.left_out.extend(copy.contents.left_out.iter().map(|text| format!("{text} ({description})")));
     }
     Ok(())
 }

@@ -3,8 +3,9 @@
 use chrono::{DateTime, Utc};
 use flynn_backup::complete::ListedItem;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_destination::restic::Snapshot;
 use flynn_store::{Columns as _, Result, all};
-use flynn_types::backup::{BackupCopy, BackupState, Contents, CopyState, ItemKind, StoredBackup};
+use flynn_types::backup::{BackupCopy, BackupState, Contents, CopyState, Destination, ItemKind, StoredBackup};
 use flynn_types::engine::TenantId;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
@@ -20,6 +21,8 @@ pub(crate) struct StoredCopy {
     pub(crate) contents: Contents,
     /// `None` if it has no file.
     pub(crate) place: Option<BackupLocation>,
+    /// Only the copy of a large volume has one. Its own file then only names this snapshot.
+    pub(crate) snapshot: Option<Snapshot>,
     /// Is `false` for the platform, for the databases in its server, and for the items of a backup of an earlier release.
     pub(crate) has_own_file: bool,
     pub(crate) gone_since: Option<DateTime<Utc>>,
@@ -29,6 +32,11 @@ impl StoredCopy {
     /// Each file has one such copy: the archive of a backup belongs to the platform.
     pub(crate) fn owns_its_file(&self) -> bool {
         self.has_own_file || self.summary.kind == ItemKind::Platform
+    }
+
+    pub(crate) fn snapshot_in_bucket(&self) -> Option<(&Snapshot, &Destination)> {
+        let Some(BackupLocation::Bucket(destination)) = &self.place else { return None };
+        Some((self.snapshot.as_ref()?, destination))
     }
 
     pub(crate) fn file_name(&self) -> FileName<'_> {
@@ -50,11 +58,15 @@ fn stored_copy(row: &PgRow) -> sqlx::Result<StoredCopy> {
         (summary.state, summary.error) = (CopyState::Missing, MISSING.to_owned());
     }
 
+    let contents: Contents = row.json("contents")?;
+    summary.left_out.clone_from(&contents.left_out);
+
     Ok(StoredCopy {
         summary,
-        contents: row.json("contents")?,
+        contents,
         // An earlier version leaves this column out when it rotates the key. One such row must not stop all backups.
         place: decrypt_json(row, "place").unwrap_or_default(),
+        snapshot: row.try_get::<Option<Json<Snapshot>>, _>("snapshot")?.map(|json| json.0),
         has_own_file: true,
         gone_since: row.try_get("gone_since")?,
     })
@@ -65,8 +77,11 @@ pub(crate) async fn list(sql: &mut PgConnection, items: Option<&[String]>) -> Re
     let rows = sqlx::query("SELECT * FROM backup_copies WHERE $1::text[] IS NULL OR item = ANY($1::uuid[])");
     let mut copies = all(&rows.bind(items).fetch_all(&mut *sql).await?, stored_copy)?;
 
-    for record in queries::list(sql).await? {
-        let contents = queries::contents(sql, &record.backup.id).await?;
+    let records = queries::list(sql).await?;
+    let mut contents_by_backup = queries::contents(sql).await?;
+    for record in records {
+        // The backup may have expired between the two queries.
+        let contents = contents_by_backup.remove(&record.backup.id).unwrap_or_default();
         let mut in_archive = in_archive(&record, contents);
         in_archive.retain(|copy| items.is_none_or(|items| items.contains(&copy.summary.item)));
         copies.extend(in_archive);
@@ -124,6 +139,7 @@ fn in_archive(record: &Record, contents: Contents) -> Vec<StoredCopy> {
             summary,
             contents,
             place: record.place.clone(),
+            snapshot: None,
             has_own_file: false,
             gone_since: None,
         });
@@ -163,6 +179,27 @@ pub(crate) async fn set_contents(
     Ok(())
 }
 
+pub(crate) async fn set_snapshot(sql: &mut PgConnection, name: FileName<'_>, snapshot: &Snapshot) -> Result<()> {
+    let update = sqlx::query("UPDATE backup_copies SET snapshot = $3 WHERE backup_id = $1 AND item = $2::uuid");
+    update.bind(name.backup).bind(name.item).bind(Json(snapshot)).execute(sql).await?;
+    Ok(())
+}
+
+/// Leaves out a copy that still waits for its result.
+pub(crate) async fn set_error_in_repository(
+    sql: &mut PgConnection,
+    item: &str,
+    repository: &str,
+    error: &str,
+) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE backup_copies SET error = $3
+         WHERE item = $1::uuid AND snapshot->>'repository' = $2 AND (state = 'good' OR (state <> 'failed' AND error <> ''))",
+    );
+    update.bind(item).bind(repository).bind(queries::one_line(error)).execute(sql).await?;
+    Ok(())
+}
+
 /// Changes nothing once the copy has a result, which the successor of a deposed controller may have recorded.
 pub(crate) async fn set_state(sql: &mut PgConnection, name: FileName<'_>, state: CopyState, error: &str) -> Result<()> {
     let update = sqlx::query(
@@ -189,7 +226,12 @@ pub(crate) async fn note_present(sql: &mut PgConnection, items: &[&str]) -> Resu
         "UPDATE backup_copies SET gone_since = CASE WHEN gone_since IS NULL THEN now() END
          WHERE (gone_since IS NULL) <> (item IN (SELECT unnest($1::text[])::uuid))",
     );
-    update.bind(items).execute(sql).await?;
+    update.bind(items).execute(&mut *sql).await?;
+
+    // A lost database gets no new copies. It keeps its last good one until a week after its resource was removed.
+    let renew = "UPDATE backup_copies SET gone_since = now()
+        WHERE item IN (SELECT resource_id FROM lost_tenants JOIN resources USING (resource_id) WHERE deleted_at IS NULL)";
+    sqlx::query(renew).execute(sql).await?;
     Ok(())
 }
 

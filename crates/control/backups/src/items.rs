@@ -15,6 +15,7 @@ use flynn_types::controller::{App, Resource, Volume, VolumeState};
 use flynn_types::engine::{Engine, ResourceOptions, TenantId};
 
 use crate::failure::failure;
+use crate::omissions;
 
 /// `flynn cluster restore` gives an app this metadata until all its data is back.
 const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
@@ -53,6 +54,16 @@ pub(crate) enum Precision {
     BestEffort,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeFormat {
+    /// For `flynn cluster backup`, whose file the previous release must be able to restore.
+    CompressedStream,
+    /// An older host sends its stream instead.
+    CompressedTar,
+    /// For restic.
+    PlainTar,
+}
+
 impl Listing {
     pub(crate) async fn read(api: &ApiState) -> Result<Self> {
         let sql = &mut *api.sql().await?;
@@ -66,7 +77,13 @@ impl Listing {
         let providers = store::resource::providers(sql).await?;
         let mut resources = store::resource::list(sql).await?;
         resources.sort_by(|one, other| one.external_id.cmp(&other.external_id));
+        let lost = store::instance::lost_resources(sql).await?;
         for resource in resources {
+            if lost.contains(&resource.id) {
+                let app = listing.app_of(&resource);
+                listing.left_out.push(format!("the resource {} of {app}, which was lost with its server", resource.id));
+                continue;
+            }
             let Some(provider) = providers.iter().find(|it| it.id == resource.provider_id) else { continue };
             let is_ours = resources::is_in_our_server(provider, &resource);
             listing.add_resource(resource, &provider.name, is_ours);
@@ -137,7 +154,19 @@ impl Item {
         Ok(hosts::all(api).await?.iter().all(|host| host.id != *host_id).then_some(host_id))
     }
 
-    pub(crate) async fn read(&self, api: &ApiState, precision: Precision) -> Result<ItemData> {
+    pub(crate) fn app_of_volume(&self) -> Option<&App> {
+        let Source::Volume(source) = &self.source else { return None };
+        Some(&source.1)
+    }
+
+    /// Returns the room that a volume takes. Returns `None` if its host is down, or too old to write a tar file.
+    pub(crate) async fn files_bytes(&self, api: &ApiState) -> Option<u64> {
+        let Source::Volume(source) = &self.source else { return None };
+        let host = hosts::find(api, &source.0.host_id).await.ok()?;
+        host.client.volume_used_bytes(&source.0.id).await.ok()
+    }
+
+    pub(crate) async fn read(&self, api: &ApiState, precision: Precision, format: VolumeFormat) -> Result<ItemData> {
         if let Some(host) = self.absent_host(api).await? {
             return Err(failure(format!("its host {host} is down")));
         }
@@ -146,7 +175,7 @@ impl Item {
                 let app = self.listed.apps.first().map_or("no app", String::as_str);
                 read_database(api, resource, app, precision).await
             }
-            Source::Volume(source) => read_volume(api, &source.0, &source.1, precision).await,
+            Source::Volume(source) => read_volume(api, &source.0, &source.1, precision, format).await,
         }
     }
 }
@@ -168,7 +197,7 @@ pub(crate) async fn describe_database(api: &ApiState, resource: &Resource, app: 
         return Ok(saved);
     }
 
-    match tenant::client(api, resource).await?.usage().await {
+    match tenant::reader(api, resource).await?.usage().await {
         Ok(usage) => (saved.size_bytes, saved.limits) = (usage.size_bytes, usage.own_limits),
         // It is in the platform's dump anyway, and an update reaches that server last.
         Err(_) if id.is_none() => {}
@@ -187,17 +216,25 @@ async fn read_database(api: &ApiState, resource: &Resource, app: &str, precision
 
     // A cache loses its keys at every restart, and is usually full, so only its settings are worth saving.
     let mut data = streams::from_bytes(EMPTY_REDIS_DUMP);
+    let mut left_out = Vec::new();
     if !saved.options.cache {
-        let dump = tenant::client(api, resource).await?.dump_with_counts(precision == Precision::Exact).await;
-        data = streams::from_body(dump.map_err(request_error)?.bytes);
+        let dump = tenant::reader(api, resource).await?.dump_with_counts(precision == Precision::Exact).await;
+        let dump = streams::from_body(dump.map_err(request_error)?.bytes);
+        (left_out, data) = omissions::read(engine_of(&saved)?.provider, dump).await?;
     }
     if !engine_of(&saved)?.is_dump_compressed {
         data = streams::compress(data);
     }
-    Ok(ItemData { contents: Contents { databases: vec![saved], ..Contents::default() }, data })
+    Ok(ItemData { contents: Contents { databases: vec![saved], left_out, ..Contents::default() }, data })
 }
 
-async fn read_volume(api: &ApiState, volume: &Volume, app: &App, precision: Precision) -> Result<ItemData> {
+async fn read_volume(
+    api: &ApiState,
+    volume: &Volume,
+    app: &App,
+    precision: Precision,
+    format: VolumeFormat,
+) -> Result<ItemData> {
     let formations = store::formation::of_app(&mut *api.sql().await?, app.uuid()?).await?;
     let formation = formations.into_iter().find(|formation| formation.release_id == app.release_id);
     let tags = formation.and_then(|mut formation| formation.tags.remove(&volume.job_type)).unwrap_or_default();
@@ -211,10 +248,15 @@ async fn read_volume(api: &ApiState, volume: &Volume, app: &App, precision: Prec
     };
 
     let host = hosts::find(api, &volume.host_id).await?.client;
-    let files = match precision {
-        Precision::Exact => host.export_volume_exactly(&volume.id).await,
-        Precision::BestEffort => host.export_volume(&volume.id).await,
+    let files = match (format, precision) {
+        (VolumeFormat::CompressedStream, Precision::Exact) => host.export_volume_exactly(&volume.id).await,
+        (VolumeFormat::CompressedStream, Precision::BestEffort) => host.export_volume(&volume.id).await,
+        _ => host.export_volume_as_tar(&volume.id, precision == Precision::Exact).await,
     };
-    let data = streams::compress(streams::from_body(files.map_err(hosts::host_error)?.bytes));
+
+    let mut data = streams::from_body(files.map_err(hosts::host_error)?.bytes);
+    if format != VolumeFormat::PlainTar {
+        data = streams::compress(data);
+    }
     Ok(ItemData { contents: Contents { volumes: vec![saved], ..Contents::default() }, data })
 }

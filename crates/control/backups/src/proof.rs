@@ -21,6 +21,7 @@ use tracing::info;
 
 use crate::failure::failure;
 use crate::items::engine_of;
+use crate::omissions::{NO_SNAPSHOT, UNFINISHED_RESTORE};
 use crate::row_counts::RowCounter;
 use crate::{job, queries};
 
@@ -76,7 +77,7 @@ async fn check_platform(api: &ApiState, dump: Chunks, contents: &Contents) -> Re
 }
 
 /// A proof must not fill a disk. Any host may get the scratch server, which holds the dump and a log too.
-async fn check_room(api: &ApiState, size_bytes: u64) -> Result<()> {
+pub(crate) async fn check_room(api: &ApiState, size_bytes: u64) -> Result<()> {
     match hosts::disk_space(api).await?.into_iter().find(|(_, disk)| disk.spare() < 2 * size_bytes) {
         Some((host, _)) => Err(failure(format!("{host} has no room for a scratch copy of {} MB", size_bytes >> 20))),
         None => Ok(()),
@@ -108,7 +109,10 @@ impl<'a> Prover<'a> {
         if checked.is_err() || tenant.remove().await.is_err() {
             let _ = self.remove_scratch().await; // its lease ends anyway
         }
+        let lacks = |omission: &str| copy.contents.left_out.iter().any(|it| it == omission);
         match checked {
+            Ok(()) if lacks(UNFINISHED_RESTORE) => Verdict::Bad(format!("it lacks {UNFINISHED_RESTORE}")),
+            Ok(()) if lacks(NO_SNAPSHOT) => Verdict::Untested("it may not be from one moment".to_owned()),
             Ok(()) => Verdict::Good,
             Err(err) => Verdict::Bad(format!("it does not restore: {}", err.message())),
         }

@@ -22,7 +22,7 @@ pub(crate) struct RowCounter {
 }
 
 impl RowCounter {
-    /// Keys of Redis expire, and a dump of MongoDB is no snapshot, so neither has counts.
+    /// Keys of Redis and documents of MongoDB expire, so neither has counts.
     pub(crate) fn of(provider: &str) -> Self {
         Self { is_sql: provider == "mysql", is_done: !["postgres", "mysql"].contains(&provider), ..Self::default() }
     }

@@ -11,6 +11,10 @@
 //! One background task publishes a directory in discoverd. Hosts build their firewalls from it, and find the instances by it while
 //! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup.
 //!
+//! An operator can give up a shared instance whose data is lost. The instance then starts again without data, and its former
+//! tenants are *lost*: backups leave them out and keep their copies, from which their apps restore new resources.
+//!
+//! **Invariant:** a lost tenant never comes back as an empty database.
 //! **Invariant:** a tenant has either a resource or a row in `tenant_removals`, so a failed or interrupted request leaves nothing.
 //! **Invariant:** only such a row leads to the deletion of data. The mere absence of a resource never does.
 
@@ -18,8 +22,10 @@
 
 mod api;
 mod cluster;
+mod give_up;
 mod order;
 mod provision;
+mod readable;
 mod room;
 mod server;
 mod system_app;

@@ -22,10 +22,10 @@ use crate::system_app;
 /// Includes fetching the image, and the first copies for the standbys.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
-const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn find_app(sql: &mut PgConnection, name: &str) -> Result<Option<App>> {
+pub(crate) async fn find_app(sql: &mut PgConnection, name: &str) -> Result<Option<App>> {
     match store::app::get(sql, name).await {
         Err(Error::NotFound) => Ok(None),
         app => Ok(Some(app?).filter(App::is_system)),
@@ -70,6 +70,21 @@ pub(crate) async fn ensure(
     }
     drop(sql);
     wait_for_primary(api, &component.name, START_TIMEOUT).await
+}
+
+/// Starts a stopped shared instance like a new one, with as many peers as the platform's server has now.
+pub(crate) async fn start_empty(api: &ApiState, sql: &mut PgConnection, name: InstanceName, app: &App) -> Result<()> {
+    let mut release = first_release(sql, name, &ResourceOptions::default(), "").await?;
+
+    // The operator may have changed the limits of the peers.
+    for (kind, former) in release_of(sql, &app.name).await?.processes {
+        if let Some(process) = release.processes.get_mut(&kind) {
+            process.resources = former.resources;
+        }
+    }
+    start_jobs(api, &Component::of_instance(name), app, release).await?;
+    api.wakeups.instances.wake();
+    Ok(())
 }
 
 async fn first_release(
@@ -175,7 +190,7 @@ async fn wait_for_primary(api: &ApiState, name: &str, timeout: Duration) -> Resu
         if obstacle.is_some() || Instant::now() > deadline {
             let reason =
                 obstacle.unwrap_or_else(|| format!("an administrator finds the reason in `flynn -a {name} log`"));
-            return Err(ApiError::conflict(format!("the database server {name} takes no writes: {reason}")).into());
+            return Err(ApiError::no_primary(name, &reason).into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -216,6 +231,11 @@ pub(crate) async fn delete(api: &ApiState, name: InstanceName) -> Result<()> {
         }
     }
 
+    forget_state(api, name).await
+}
+
+/// Deletes the instance's state in discovery, so that its next peers create a new database.
+pub(crate) async fn forget_state(api: &ApiState, name: InstanceName) -> Result<()> {
     match discoverd(api)?.remove_service(&name.to_string()).await {
         Err(err) if !err.is_not_found() => Err(ApiError::unavailable(err.to_string()).into()),
         _ => Ok(()),

@@ -20,13 +20,18 @@ use sqlx::PgConnection;
 
 use crate::cluster::{random_name, request_error};
 use crate::watched::Watched;
-use crate::{room, server};
+use crate::{readable, room, server};
 
 /// Stops or starts a dedicated instance. In a shared server, the tenant gets a password that nobody knows, or its own again.
 pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) -> Result<()> {
     let instance = TenantId::parse(&resource.external_id).map(|id| id.instance);
     if let Some(dedicated) = instance.filter(|name| name.dedicated.is_some()) {
         return server::set_running(api, dedicated, is_usable).await;
+    }
+
+    // Setting the password would create an empty database.
+    if store::instance::is_lost(&mut *api.sql().await?, &resource.id).await? {
+        return Ok(());
     }
 
     let own = resource.env.get(instance.map_or("PGPASSWORD", |name| name.engine.password_variable));
@@ -156,16 +161,41 @@ pub async fn abandon(api: &ApiState, id: &TenantId) -> Result<()> {
 
 /// Finds a resource in an instance, or in the platform's own server.
 pub async fn client(api: &ApiState, resource: &Resource) -> Result<TenantClient> {
+    check_not_lost(api, resource).await?;
+    let (server, user, database) = names_of(resource)?;
+    Ok(server::primary(api, &server).await?.tenant(&user, &database))
+}
+
+/// Like [`client`], for the usage and the dump of a backup. Also finds the resource in a server that takes no writes.
+pub async fn reader(api: &ApiState, resource: &Resource) -> Result<TenantClient> {
+    check_not_lost(api, resource).await?;
+    let (server, user, database) = names_of(resource)?;
+    Ok(Box::pin(readable::peer(api, &server)).await?.tenant(&user, &database))
+}
+
+/// Returns the names of the server, the user and the database.
+fn names_of(resource: &Resource) -> Result<(String, String, String)> {
     if let Some(id) = TenantId::parse(&resource.external_id) {
-        return Ok(server::primary(api, &id.instance.to_string()).await?.tenant(&id.user, &id.database));
+        return Ok((id.instance.to_string(), id.user, id.database));
     }
     let names = resource.external_id.trim_start_matches("/databases/").split_once(':');
     let (user, database) = names.ok_or_else(|| invalid("", "the resource is not in a server of this cluster"))?;
-    Ok(server::primary(api, PLATFORM_SERVER).await?.tenant(user, database))
+    Ok((PLATFORM_SERVER.to_owned(), user.to_owned(), database.to_owned()))
+}
+
+async fn check_not_lost(api: &ApiState, resource: &Resource) -> Result<()> {
+    if store::instance::is_lost(&mut *api.sql().await?, &resource.id).await? {
+        let text = format!(
+            "the resource {} was lost with its server: `flynn resource restore --replace` brings its last copy back",
+            resource.id
+        );
+        return Err(ApiError::conflict(text).into());
+    }
+    Ok(())
 }
 
 /// Replaces the data of a resource by a dump. Starts its instance if the cluster lacks that.
-pub(crate) async fn restore(
+pub async fn restore(
     api: &ApiState,
     resource: &Resource,
     options: &ResourceOptions,
@@ -186,7 +216,20 @@ pub(crate) async fn restore(
     room::guard(api, id.instance, Box::pin(load(&tenant, engine, &interim, dump.boxed()))).await?;
     tenant.ensure(password).await.map_err(request_error)?;
     tenant.set_limits(&DatabaseLimits::default()).await.map_err(request_error)?;
+    store::instance::mark_refilled(&mut *api.sql().await?, &resource.id).await?;
 
     api.wakeups.instances.wake();
     Ok(())
+}
+
+/// Starts the instance of a resource in a restored cluster, with the settings that it had.
+pub async fn start_server(api: &ApiState, resource: &Resource) -> Result<()> {
+    let Some(TenantId { instance, .. }) = TenantId::parse(&resource.external_id) else {
+        return Ok(()); // the platform's server runs already
+    };
+    let release = server::release_of(&mut *api.sql().await?, &instance.to_string()).await?;
+    let options = ResourceOptions::of_instance(instance, &release);
+
+    let password = resource.env.get(instance.engine.password_variable).map_or("", String::as_str);
+    server::ensure(api, instance, &options, password).await.map(drop)
 }

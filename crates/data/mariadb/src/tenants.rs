@@ -18,8 +18,14 @@ const BASIC_RIGHTS: &str = "SELECT, DELETE, DELETE HISTORY, DROP, ALTER, REFEREN
     CREATE VIEW, SHOW VIEW, TRIGGER, CREATE ROUTINE, ALTER ROUTINE, SHOW CREATE ROUTINE, EXECUTE";
 
 impl MariaDb {
-    /// Connects, and returns the tenant's account if it has one.
+    /// Connects to the writable primary, and returns the tenant's account if it has one.
     async fn find(&self, tenant: &Tenant) -> Result<(Sql, Option<Account>), ApiError> {
+        let mut sql = self.sql_if_writable().await?;
+        let account = Self::account_of(&mut sql, tenant).await?;
+        Ok((sql, account))
+    }
+
+    async fn account_of(sql: &mut Sql, tenant: &Tenant) -> Result<Option<Account>, ApiError> {
         // This excludes the server's own names, and `_`, which is a wildcard in grants.
         for name in [&tenant.user, &tenant.database] {
             if name.len() != 32 || !name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
@@ -30,21 +36,29 @@ impl MariaDb {
             }
         }
 
-        let mut sql = self.sql_if_writable().await?;
         let condition = format!("t.user = '{}' OR t.db = '{}'", tenant.user, tenant.database);
-        let account = Account::select(&mut sql, &condition).await?.pop();
+        let account = Account::select(sql, &condition).await?.pop();
         if account.as_ref().is_some_and(|account| account.tenant != *tenant) {
             return Err(ApiError::conflict("the user or the database belongs to another tenant"));
         }
-        Ok((sql, account))
+        Ok(account)
     }
 
     async fn require(&self, tenant: &Tenant) -> Result<(Sql, Account), ApiError> {
         match self.find(tenant).await? {
             (sql, Some(account)) => Ok((sql, account)),
-            _ => Err(ApiError::object_not_found(format!("there is no database {}", tenant.database))),
+            _ => Err(not_found(tenant)),
         }
     }
+
+    /// Like [`Self::require`], also in a server that takes no writes.
+    async fn require_readable(&self, tenant: &Tenant) -> Result<Account, ApiError> {
+        Self::account_of(&mut self.sql().await?, tenant).await?.ok_or_else(|| not_found(tenant))
+    }
+}
+
+fn not_found(tenant: &Tenant) -> ApiError {
+    ApiError::object_not_found(format!("there is no database {}", tenant.database))
 }
 
 #[async_trait]
@@ -88,7 +102,7 @@ impl Tenants for MariaDb {
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
-        let (_, account) = self.require(tenant).await?;
+        let account = self.require_readable(tenant).await?;
         Ok(self.measure(&account).await?)
     }
 
@@ -101,7 +115,7 @@ impl Tenants for MariaDb {
 
     /// `flynn mysql dump` runs the same script of the image.
     async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
-        self.require(tenant).await?;
+        self.require_readable(tenant).await?;
         let mut command = User::SERVER.command("dump-flynn-mysql");
         command.arg(self.settings.path_option("socket", SOCKET_FILE));
         command.args(["--skip-ssl", "--user=dumper", &tenant.database]);

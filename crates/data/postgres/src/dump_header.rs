@@ -19,11 +19,12 @@ const CLAUSE: &str = r#"SELECT format('SET %I TO %s', $1, CASE WHEN $1 = 'search
     ) ELSE quote_literal($2) END)
     WHERE coalesce((SELECT context = 'user' FROM pg_settings WHERE lower(name) = lower($1)), $1 LIKE '%.%')"#;
 
-/// Returns each table with one of its columns. Extensions bring their own tables.
+/// Returns each table with one of its columns. Extensions bring their own tables, and a standby has no rows of unlogged ones.
 const TABLES: &str = "SELECT c.oid::regclass::text, coalesce((
         SELECT format('(%I)', attname) FROM pg_attribute
         WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attlen < 0, attnum LIMIT 1), '')
     FROM pg_class c WHERE relkind = 'r' AND relpersistence <> 't' AND c.oid >= 16384
+        AND NOT (relpersistence = 'u' AND pg_is_in_recovery())
         AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')";
 
 pub async fn read(sql: &mut PgConnection, user: &str, database: &str) -> sqlx::Result<DumpHeader> {

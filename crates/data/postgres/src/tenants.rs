@@ -1,4 +1,4 @@
-//! Creates, removes, dumps and loads the databases of apps, at the primary.
+//! Creates, removes, dumps and loads the databases of apps.
 
 use std::sync::Arc;
 
@@ -45,15 +45,14 @@ impl PostgresTenants {
         Sql::connect(&self.database.local_options()).await.map_err(unavailable)
     }
 
-    async fn tool(&self, program: &str, user: &str, database: &str) -> Result<Command, ApiError> {
-        self.connect().await?.close().await;
+    fn tool(&self, program: &str, user: &str, database: &str) -> Command {
         let server = self.database.local_options();
 
         let mut command = Command::new(program);
         command.env_clear().env("PATH", "/usr/bin:/bin").env("TMPDIR", &self.database.settings.volume);
         command.env("PGHOST", server.get_host()).env("PGPORT", server.get_port().to_string());
         command.env("PGUSER", user).env("PGDATABASE", database).env("PGSSLMODE", "disable");
-        Ok(command)
+        command
     }
 }
 
@@ -101,11 +100,12 @@ impl Tenants for PostgresTenants {
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
-        let usages = self.enforcer.pass(Some(&tenant.user)).await.map_err(unavailable)?;
-        usages
-            .into_iter()
-            .find(|usage| usage.role == tenant.user)
-            .ok_or_else(|| ApiError::object_not_found("the database does not exist"))
+        let usage = match self.enforcer.pass(Some(&tenant.user)).await {
+            Ok(usages) => usages.into_iter().find(|usage| usage.role == tenant.user),
+            Err(PostgresError::NotPrimary) => self.enforcer.measure(&tenant.user).await.map_err(unavailable)?,
+            Err(err) => return Err(unavailable(err)),
+        };
+        usage.ok_or_else(|| ApiError::object_not_found("the database does not exist"))
     }
 
     async fn set_limits(&self, tenant: &Tenant, limits: DatabaseLimits) -> Result<(), ApiError> {
@@ -114,7 +114,7 @@ impl Tenants for PostgresTenants {
 
     async fn dump_command(&self, tenant: &Tenant) -> Result<Command, ApiError> {
         // As the superuser, so that row-level security hides nothing.
-        let mut command = self.tool("pg_dump", "postgres", &tenant.database).await?;
+        let mut command = self.tool("pg_dump", "postgres", &tenant.database);
         command.args(["--format=custom", "--compress=1", "--role=postgres", "--lock-wait-timeout=5min"]);
         Ok(command)
     }
@@ -150,7 +150,8 @@ impl Tenants for PostgresTenants {
     }
 
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
-        let mut command = self.tool("bash", &tenant.user, &tenant.database).await?;
+        self.connect().await?.close().await;
+        let mut command = self.tool("bash", &tenant.user, &tenant.database);
         command.args(["-c", LOAD]).env("PGPASSWORD", password.expose());
         Ok(command)
     }

@@ -34,7 +34,10 @@ pub struct Tenant {
     pub database: String,
 }
 
-/// An engine's way to manage tenants. A peer that is not the writable primary fails with [`ApiError::unavailable`].
+/// An engine's way to manage tenants.
+///
+/// Usage and dumps need only a running server, so that the last peer of an instance can be backed up. For everything else, a peer
+/// that is not the writable primary fails with [`ApiError::unavailable`].
 #[async_trait]
 pub trait Tenants: Send + Sync + 'static {
     /// Creates whatever is missing of the tenant, and sets its password. A new password closes the tenant's connections.

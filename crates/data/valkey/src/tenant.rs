@@ -1,5 +1,7 @@
 //! The only tenant of an instance: the user `default`, with all logical databases.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use flynn_sirenia::process::User;
 use flynn_sirenia::tenants::{Tenant, Tenants};
@@ -9,7 +11,10 @@ use flynn_types::secret::Secret;
 use tokio::process::Command;
 
 use crate::ValkeyError;
-use crate::database::Valkey;
+use crate::database::{Mode, POLL_INTERVAL, Valkey};
+
+/// A server that has just started runs for a moment before it has its role.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl From<ValkeyError> for ApiError {
     fn from(err: ValkeyError) -> Self {
@@ -27,11 +32,29 @@ impl Valkey {
     }
 
     /// Returns a command for one of the scripts that `flynn redis` runs too.
-    async fn tool(&self, program: &str) -> Result<Command, ApiError> {
-        self.require_writable().await?;
+    fn tool(&self, program: &str) -> Command {
         let mut command = User::TOOLS.command(program);
         command.arg("-h").arg(self.settings.local_address().ip().to_string());
         command.env("REDISCLI_AUTH", self.settings.app_password.expose()).env("TMPDIR", self.settings.scratch_dir());
+        command
+    }
+
+    /// Returns a command that writes the data of a standby, which refuses `SYNC` while its upstream is away.
+    async fn dump_standby(&self) -> Result<Command, ValkeyError> {
+        let mut server = self.connect().await?;
+        server.call(&["BGSAVE"]).await?;
+        let mut info = server.info().await?;
+        while info.number("rdb_bgsave_in_progress") == 1 {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            info = server.info().await?;
+        }
+        if info.text("rdb_last_bgsave_status") != "ok" {
+            let message = "the file could not be written: see the server's log".to_owned();
+            return Err(ValkeyError::Refused { command: "BGSAVE".to_owned(), message });
+        }
+
+        let mut command = User::SERVER.command("sh");
+        command.args(["-ec", r#"exec <"$0"; rm "$0"; exec cat"#]).arg(self.settings.data_dir().join("dump.rdb"));
         Ok(command)
     }
 }
@@ -52,7 +75,6 @@ impl Tenants for Valkey {
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {
-        self.require_writable().await?;
         let mut server = self.connect().await?;
         let info = server.info().await?;
         let clients = server.call(&["CLIENT", "LIST"]).await?;
@@ -79,10 +101,19 @@ impl Tenants for Valkey {
     }
 
     async fn dump_command(&self, _: &Tenant) -> Result<Command, ApiError> {
-        self.tool("dump-flynn-redis").await
+        let mut modes = self.mode.subscribe();
+        let _ = tokio::time::timeout(ROLE_TIMEOUT, modes.wait_for(|mode| *mode != Mode::Unassigned)).await;
+
+        match self.mode() {
+            Mode::Primary { .. } => Ok(self.tool("dump-flynn-redis")),
+            // A new sync is empty until it has its copy.
+            Mode::Standby { generation, .. } if self.position() >= generation => Ok(self.dump_standby().await?),
+            _ => Err(ApiError::unavailable("this peer may lack some of the data")),
+        }
     }
 
     async fn load_command(&self, _: &Tenant, _: &Secret) -> Result<Command, ApiError> {
-        self.tool("restore-flynn-redis").await
+        self.require_writable().await?;
+        Ok(self.tool("restore-flynn-redis"))
     }
 }

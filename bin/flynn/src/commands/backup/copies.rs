@@ -38,12 +38,18 @@ pub(super) async fn list(controller: &Client, app: Option<&str>, as_json: bool) 
     Ok(())
 }
 
-/// Prints the reason for each item whose last copy is not good. Takes the copies newest first.
+/// Prints the reason for each item whose last copy is not good, and what that copy lacks. Takes the copies newest first.
 pub(super) fn print_problems(copies: &[BackupCopy]) {
     let mut seen = BTreeSet::new();
     for copy in copies.iter().filter(|copy| copy.state != CopyState::Writing) {
-        if seen.insert(&copy.item) && !copy.error.is_empty() {
+        if !seen.insert(&copy.item) {
+            continue;
+        }
+        if !copy.error.is_empty() {
             output::message(&format!("The last copy of {} is not good: {}", copy.description, copy.error));
+        }
+        for omission in &copy.left_out {
+            output::message(&format!("The last copy of {} lacks {omission}", copy.description));
         }
     }
 }

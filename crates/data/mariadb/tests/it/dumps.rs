@@ -1,6 +1,8 @@
 //! Copies of a database are exact.
 
-use crate::{APP, Cluster, run_sql, tool};
+use flynn_test_appliance::scenarios;
+
+use crate::{APP, Cluster, Session, run_sql, tool};
 
 const COPY: &str = "33333333333333333333333333333333";
 
@@ -54,17 +56,21 @@ async fn the_largest_values_that_the_server_accepts_are_cloned() {
 }
 
 #[tokio::test]
-async fn a_clone_counts_with_its_own_sequence_and_lacks_only_stale_views() {
+async fn a_clone_counts_with_its_own_sequence_and_names_what_it_lacks() {
     let cluster = Cluster::of_one(&[]).await;
     let views = "CREATE TABLE gone (a INT); CREATE VIEW stale AS SELECT a FROM gone; DROP TABLE gone;
-        CREATE VIEW total AS SELECT COUNT(DISTINCT id) FROM tickets";
+        CREATE VIEW total AS SELECT COUNT(DISTINCT id) FROM tickets; CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING";
     run_sql(&cluster, APP, &[TICKETS, views].concat()).await;
 
     clone_database(&cluster).await;
 
     assert_eq!(run_sql(&cluster, COPY, "INSERT INTO tickets VALUES (); SELECT * FROM total").await, "2");
     assert_eq!(run_sql(&cluster, APP, "SELECT NEXTVAL(ticket_numbers)").await, "2");
-    cluster.shell("grep '^-- The view `stale` is left out' dump").await.unwrap();
+    // Backups read only the comments before the first setting.
+    let head = cluster.shell("sed '/^...40101 SET /q' dump").await.unwrap();
+    for object in ["view `stale`", "history of the table `prices`"] {
+        assert!(head.contains(&format!("\n-- The {object} is left out, ")), "{head}");
+    }
 }
 
 #[tokio::test]
@@ -79,4 +85,9 @@ async fn a_dump_of_the_last_release_loads_with_its_sequences_and_large_values() 
 
     assert_eq!(checksums(&cluster, COPY, "files, tickets").await, checksums(&cluster, APP, "files, tickets").await);
     run_sql(&cluster, COPY, "INSERT INTO tickets VALUES ()").await;
+}
+
+#[tokio::test]
+async fn a_peer_that_has_lost_the_others_can_be_backed_up() {
+    scenarios::dumps_of_the_last_peer::<Session>(APP, APP).await;
 }

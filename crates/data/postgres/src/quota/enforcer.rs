@@ -163,6 +163,18 @@ impl Enforcer {
         Ok(usages)
     }
 
+    /// Returns the size and the limits of a role without applying them, which a server that takes no writes can do too.
+    pub(crate) async fn measure(&self, role: &str) -> Result<Option<DatabaseUsage>, PostgresError> {
+        let mut sql = self.database.sql_in("postgres").await?;
+        let tenants = tenants::list(&mut sql).await?;
+        let Some(tenant) = tenants.iter().find(|tenant| tenant.role == role) else { return Ok(None) };
+
+        let mut usage = self.usage_of(tenant, Owner::default());
+        usage.size_bytes = tenant.measure_size(&mut sql).await?;
+        sql.close().await;
+        Ok(Some(usage))
+    }
+
     /// Standbys store the same data, so the fullest disk counts. For a standby that is slow to respond, which is likely
     /// while an app floods it, its last answer counts.
     async fn fullest_disk(&self, state: &mut State, sql: &mut Sql) -> Result<Disk, PostgresError> {

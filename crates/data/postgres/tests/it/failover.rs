@@ -67,3 +67,8 @@ async fn commits_survive_freezes() {
 async fn partitions_lose_no_promised_write() {
     scenarios::partitions::<Session>().await;
 }
+
+#[tokio::test]
+async fn a_peer_that_has_lost_the_others_can_be_backed_up() {
+    scenarios::dumps_of_the_last_peer::<Session>("shop", "shop").await;
+}

@@ -80,3 +80,8 @@ async fn a_server_comes_back_after_a_power_cut_has_torn_its_last_write() {
         assert_eq!(App::of(&cluster, 1).await.call("GET n").await.unwrap(), count);
     }
 }
+
+#[tokio::test]
+async fn a_peer_that_has_lost_the_others_can_be_backed_up() {
+    scenarios::dumps_of_the_last_peer::<App>("default", "0").await;
+}

@@ -36,7 +36,47 @@ fn a_full_disk_skips_the_backup_and_purges(platform: &Platform, shop: &Repositor
 }
 
 mod slow {
+    use flynn_scenarios::{CHANGE_TIMEOUT, DatabaseApp};
+
     use super::*;
+
+    /// Leaves an instance with only its primary, or only its sync. A stopped peer stays away for a minute.
+    fn stop_all_peers_but_one(platform: &Platform, instance: &str, keeps_primary: bool) {
+        let state = platform.instance(instance).unwrap();
+        let second = if keeps_primary { &state.sync } else { &state.primary };
+        for peer in state.asyncs.iter().chain(second) {
+            let (ip, port) = peer.host_port().unwrap();
+            let url = format!("http://{ip}:{}/stop", port + 1);
+            platform.cluster.host(platform.host_of(peer)).output(["curl", "-fsS", "-X", "POST", &url]).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_server_that_takes_no_writes_is_backed_up_and_its_copy_names_what_it_lacks() {
+        let options = ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() };
+        let platform = crate::databases::cluster(options, DatabaseApp::IMAGES, None);
+        let user = User::at(&platform).unwrap();
+        let shell = Repository::new(&platform, &user, "shell");
+        shell.run("flynn create -r '' shop; flynn -a shop resource add postgres; flynn -a shop resource add mysql");
+        shell.run(
+            "flynn -a shop mysql console -- -e 'CREATE TABLE gone (a INT); CREATE VIEW stale AS SELECT a FROM gone;
+                DROP TABLE gone; CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING'",
+        );
+        assert_eq!(shell.run("echo 'CREATE TABLE fish (a INT);' | flynn -a shop mysql restore -q"), "");
+        for instance in ["flynn-postgres-17", "flynn-mariadb-11"] {
+            flynn_harness::wait_until(CHANGE_TIMEOUT, instance, || platform.check_instance(instance)).unwrap();
+        }
+
+        stop_all_peers_but_one(&platform, "flynn-postgres-17", false);
+        stop_all_peers_but_one(&platform, "flynn-mariadb-11", true);
+
+        let omissions = ["the view `stale`, because", "the history of the table `prices`, because"];
+        let output = shell.run("flynn backup run");
+        assert_contains(&output, &["The backup is good"]);
+        assert_contains(&output, &omissions);
+        assert_contains(&shell.run("flynn -a shop backup copies"), &omissions);
+        platform.cluster.down().unwrap();
+    }
 
     /// Without the engines' images, the app's database is in the platform's own server, as after an update.
     #[test]
