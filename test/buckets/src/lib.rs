@@ -11,11 +11,13 @@
 #![forbid(unsafe_code)]
 
 mod server;
+mod tools;
 
 use std::path::Path;
 use std::process::Command;
 
 use self::server::{AZURITE, Azurite, Moto};
+pub use self::tools::path_with_backup_tools;
 
 /// An object store's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

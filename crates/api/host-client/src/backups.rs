@@ -35,6 +35,17 @@ impl Client {
         self.for_transfer().open(&format!("{}?exact=true", files_path(id)), &HeaderMap::new()).await
     }
 
+    /// Like the two exports above, but as a tar file. An older host ignores the request for that format.
+    pub async fn export_volume_as_tar(&self, id: &str, is_exact: bool) -> Result<Download, ClientError> {
+        self.for_transfer().open(&format!("{}?tar=true&exact={is_exact}", files_path(id)), &HeaderMap::new()).await
+    }
+
+    /// Returns the room that a volume's files take. Fails for an older host.
+    pub async fn volume_used_bytes(&self, id: &str) -> Result<u64, ClientError> {
+        let http = self.http.clone().with_timeout(STALL_TIMEOUT);
+        http.get_json(&format!("/storage/volumes/{}/used-bytes", path_segment(id))).await
+    }
+
     /// Fills a new volume.
     pub async fn import_volume(
         &self,

@@ -79,7 +79,8 @@ pub async fn consume<T: Send + 'static>(
     tokio::task::spawn_blocking(move || read(&mut input)).await?
 }
 
-pub(crate) fn transform(
+/// Runs `copy` on a thread of its own.
+pub fn transform(
     input: Chunks,
     copy: impl FnOnce(&mut dyn BufRead, &mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> Chunks {

@@ -9,7 +9,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, State};
 use flynn_http::Failure;
 use flynn_types::error::ApiError;
-use flynn_volume::{Exactness, VolumeManager};
+use flynn_volume::{Exactness, ExportFormat, VolumeManager};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -33,6 +33,7 @@ fn reader_of(body: Body) -> impl Read + Send {
 #[serde(default)]
 pub(super) struct ExportQuery {
     exact: bool,
+    tar: bool,
 }
 
 pub(super) async fn export_volume(
@@ -44,11 +45,12 @@ pub(super) async fn export_volume(
     volumes.check(&id).map_err(failure)?;
     let users = JobsOfVolume::new(host.runner(), &id);
     let exactness = if query.exact { Exactness::Required } else { Exactness::Preferred };
+    let format = if query.tar { ExportFormat::Tar } else { ExportFormat::Stream };
 
     // The task outlives the request, so that it removes its snapshot.
     let (reader, writer) = tokio::io::duplex(BUFFER_BYTES);
     let sending = tokio::spawn(async move {
-        let sent = volumes.export(&id, users, exactness, SyncIoBridge::new(writer)).await;
+        let sent = volumes.export(&id, users, exactness, format, SyncIoBridge::new(writer)).await;
         sent.inspect_err(|err| {
             tracing::warn!(volume_id = id, err = err as &dyn std::error::Error, "cannot back up a volume")
         })
@@ -63,6 +65,10 @@ pub(super) async fn export_volume(
 
     let end = sending.map(|sent| sent?.map(|()| Bytes::new()).map_err(io::Error::other));
     Ok(Body::from_stream(ReaderStream::with_capacity(reader, BUFFER_BYTES).chain(end.into_stream())))
+}
+
+pub(super) async fn used_bytes(State(host): Node, Path(id): Path<String>) -> Result<Json<u64>, Failure> {
+    host.runner().volumes.used_bytes(&id).await.map(Json).map_err(failure)
 }
 
 pub(super) async fn import_volume(State(host): Node, Path(id): Path<String>, body: Body) -> Result<(), Failure> {

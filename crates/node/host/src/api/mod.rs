@@ -76,6 +76,7 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::GET, "/storage/volumes/{id}/send", Allow::HOST_CONTROLLERS, volumes::send)
         .route(Method::GET, "/storage/volumes/{id}/files", Allow::HOST_CONTROLLERS, backups::export_volume)
         .route(Method::PUT, "/storage/volumes/{id}/files", Allow::HOST_CONTROLLERS, backups::import_volume)
+        .route(Method::GET, "/storage/volumes/{id}/used-bytes", Allow::HOST_CONTROLLERS, backups::used_bytes)
         .route(Method::GET, "/storage/backups", Allow::HOST_CONTROLLERS, backups::room)
         .route(Method::PUT, "/storage/backups/{id}", Allow::HOST_CONTROLLERS, backups::store)
         .route(Method::GET, "/storage/backups/{id}", Allow::HOST_CONTROLLERS, backups::read)

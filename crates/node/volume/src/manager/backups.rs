@@ -1,4 +1,4 @@
-//! The files of a volume for a backup, in one format for all providers, and the backups that this host keeps.
+//! The files of a volume for a backup, in the same formats for all providers, and the backups that this host keeps.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -12,6 +12,7 @@ use tracing::warn;
 use super::VolumeManager;
 use crate::error::VolumeError;
 use crate::provider::ProviderKind;
+use crate::stream;
 use crate::stream::capture::{Capture, VolumeUsers};
 use crate::stream::receive::Receiver;
 use crate::stream::set_aside::Storage;
@@ -28,6 +29,14 @@ pub enum Exactness {
     Preferred,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExportFormat {
+    /// Flynn's own format, which [`VolumeManager::import`] reads.
+    Stream,
+    /// A standard tar file. [`crate::to_stream`] converts it for an import.
+    Tar,
+}
+
 /// Returns how many files all backups together may keep open. The daemon needs most descriptors for other work.
 pub(super) fn descriptor_limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit / 4).ok());
@@ -42,6 +51,7 @@ impl VolumeManager {
         id: &str,
         users: impl VolumeUsers + Send + 'static,
         exactness: Exactness,
+        format: ExportFormat,
         mut output: impl Write + Send + 'static,
     ) -> Result<(), VolumeError> {
         let kind = self.inner.provider(&self.inner.usable(id)?.record.provider)?.kind();
@@ -55,7 +65,7 @@ impl VolumeManager {
             let _lock = this.inner.lock_shared(&source, "it is being backed up")?;
             let root = this.mount_path(&source)?;
             let ProviderKind::Dir { path } = kind else {
-                return Ok(Capture::live(&root)?.send(Exactness::Preferred, &mut output)?);
+                return Ok(Capture::live(&root)?.send(Exactness::Preferred, format, &mut output)?);
             };
 
             let storage = Storage { temp_dir: path.join("tmp"), descriptors: this.inner.backup_descriptors.clone() };
@@ -66,7 +76,7 @@ impl VolumeManager {
                 }
                 capture => capture?,
             };
-            Ok(capture.send(exactness, &mut output)?)
+            Ok(capture.send(exactness, format, &mut output)?)
         });
         let sent = sent.await.map_err(|_| VolumeError::Stopped)?;
 
@@ -76,7 +86,14 @@ impl VolumeManager {
         sent
     }
 
-    /// Fills a new volume with what [`Self::export`] wrote. After an error, the volume must be destroyed.
+    /// Returns the room that a volume's files take. It reads every directory.
+    pub async fn used_bytes(&self, id: &str) -> Result<u64, VolumeError> {
+        let root = self.mount_path(id)?;
+        let counted = flynn_tasks::blocking(move || stream::used_bytes(&root));
+        Ok(counted.await.map_err(|_| VolumeError::Stopped)??)
+    }
+
+    /// Fills a new volume with a stream of [`Self::export`]. After an error, the volume must be destroyed.
     pub async fn import(&self, id: &str, mut input: impl Read + Send + 'static) -> Result<(), VolumeError> {
         let (this, id) = (self.clone(), id.to_owned());
         let received = flynn_tasks::blocking(move || {

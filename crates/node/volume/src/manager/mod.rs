@@ -19,7 +19,7 @@ use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 
-pub use self::backups::Exactness;
+pub use self::backups::{Exactness, ExportFormat};
 use self::locks::LockState;
 use crate::config::VolumeConfig;
 use crate::error::VolumeError;

@@ -18,8 +18,9 @@ use super::open_files::OpenFiles;
 use super::scan::{EntryCache, Listing, Stamp, Tree, data_ranges};
 use super::send::{blocks, write_error};
 use super::set_aside::{SavedFile, SavedFiles, Storage, nanos_since_epoch};
+use super::tar::TarWriter;
 use crate::error::StreamError;
-use crate::manager::Exactness;
+use crate::manager::{Exactness, ExportFormat};
 
 /// The clock for the times of files ticks every 10 ms or faster. A write within the same tick may leave a stamp as it is.
 const CLOCK_TICK_MARGIN: Duration = Duration::from_millis(20);
@@ -34,6 +35,42 @@ pub trait VolumeUsers {
     /// Runs `work` while the jobs are paused, and gives it the time by which it must return. Fails with the reason
     /// unless they were paused for the whole time.
     fn while_paused(&self, work: &mut dyn FnMut(Instant)) -> Result<(), String>;
+}
+
+enum Output<'a> {
+    Stream(Encoder<&'a mut dyn Write>),
+    Tar(TarWriter<&'a mut dyn Write>),
+}
+
+impl<'a> Output<'a> {
+    fn new(format: ExportFormat, out: &'a mut dyn Write) -> io::Result<Self> {
+        Ok(match format {
+            ExportFormat::Stream => Self::Stream(Encoder::new(out, &Header::of_backup())?),
+            ExportFormat::Tar => Self::Tar(TarWriter::new(out)),
+        })
+    }
+
+    /// `ranges` are those of a file's data.
+    fn entry(&mut self, entry: Entry, ranges: &[(u64, u64)]) -> io::Result<()> {
+        match self {
+            Self::Stream(encoder) => encoder.item(&Item::Entry(entry)),
+            Self::Tar(writer) => writer.entry(&entry, ranges),
+        }
+    }
+
+    fn data(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Stream(encoder) => encoder.data(offset, bytes),
+            Self::Tar(writer) => writer.data(bytes),
+        }
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Stream(encoder) => encoder.finish(),
+            Self::Tar(writer) => writer.finish(),
+        }
+    }
 }
 
 /// A listed tree that is ready to be sent.
@@ -86,13 +123,18 @@ impl Capture {
         Ok(Self { tree, listing, saved, pause_failure })
     }
 
-    pub(crate) fn send(mut self, exactness: Exactness, out: &mut dyn Write) -> Result<(), StreamError> {
+    pub(crate) fn send(
+        mut self,
+        exactness: Exactness,
+        format: ExportFormat,
+        out: &mut dyn Write,
+    ) -> Result<(), StreamError> {
         if exactness == Exactness::Required {
             self.check_uncopied_files()?;
         }
 
         let mut buffered = BufWriter::with_capacity(2 * BLOCK_BYTES, out);
-        let sent = self.encode(exactness, &mut buffered);
+        let sent = self.encode(exactness, format, &mut buffered);
         // Discard the rest after a failure. The caller can report the reason as long as nothing has been sent.
         drop(buffered.into_parts());
         sent
@@ -114,9 +156,8 @@ impl Capture {
         if paths.is_empty() { Ok(()) } else { Err(changed(&paths, Some(&cause.to_string()))) }
     }
 
-    fn encode(&mut self, exactness: Exactness, out: &mut dyn Write) -> Result<(), StreamError> {
-        let header = Header { name: "backup".to_owned(), base: None };
-        let mut encoder = Encoder::new(out, &header).map_err(write_error)?;
+    fn encode(&mut self, exactness: Exactness, format: ExportFormat, out: &mut dyn Write) -> Result<(), StreamError> {
+        let mut output = Output::new(format, out).map_err(write_error)?;
 
         let (mut vanished, mut buffer) = (BTreeSet::new(), vec![0; BLOCK_BYTES]);
         for (index, (mut entry, listed)) in std::mem::take(&mut self.listing).into_iter().enumerate() {
@@ -124,7 +165,7 @@ impl Capture {
                 entry.kind = Kind::File { size_bytes: 0, patch: false };
             }
             if !matches!(entry.kind, Kind::File { .. }) {
-                encoder.item(&Item::Entry(entry)).map_err(write_error)?;
+                output.entry(entry, &[]).map_err(write_error)?;
                 continue;
             }
 
@@ -152,12 +193,12 @@ impl Capture {
             if must_check {
                 self.check_unchanged(&file, &path, &listed)?;
             }
-            encode_file(&mut encoder, entry, &file, &full_path, &mut buffer)?;
+            encode_file(&mut output, entry, &file, &full_path, &mut buffer)?;
             if must_check {
                 self.check_unchanged(&file, &path, &listed)?;
             }
         }
-        encoder.finish().map_err(write_error)
+        output.finish().map_err(write_error)
     }
 
     fn check_unchanged(&self, file: &File, path: &[u8], listed: &Stamp) -> Result<(), StreamError> {
@@ -220,7 +261,7 @@ fn sync_mapped_files(tree: &Tree, listing: &Listing, users: &dyn VolumeUsers) ->
 
 /// Sends a file with the size that it has now.
 fn encode_file(
-    encoder: &mut Encoder<&mut dyn Write>,
+    output: &mut Output<'_>,
     mut entry: Entry,
     file: &File,
     path: &Path,
@@ -228,15 +269,15 @@ fn encode_file(
 ) -> Result<(), StreamError> {
     let size_bytes = file.metadata().map_err(StreamError::io("read", path))?.len();
     entry.kind = Kind::File { size_bytes, patch: false };
-    encoder.item(&Item::Entry(entry)).map_err(write_error)?;
-
     let ranges = data_ranges(file.as_fd(), size_bytes).map_err(StreamError::io("read", path))?;
+    output.entry(entry, &ranges).map_err(write_error)?;
+
     for (offset, len) in ranges.into_iter().flat_map(|(start, end)| blocks(start, end)) {
         match file.read_exact_at(&mut buffer[..len], offset) {
             Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => break, // truncated meanwhile
             read => read.map_err(StreamError::io("read", path))?,
         }
-        encoder.data(offset, &buffer[..len]).map_err(write_error)?;
+        output.data(offset, &buffer[..len]).map_err(write_error)?;
     }
     Ok(())
 }

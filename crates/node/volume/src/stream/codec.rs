@@ -25,6 +25,12 @@ pub(crate) struct Header {
     pub(crate) base: Option<String>,
 }
 
+impl Header {
+    pub(super) fn of_backup() -> Self {
+        Self { name: "backup".to_owned(), base: None }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Dir,

@@ -1,7 +1,7 @@
 //! Lists a tree's entries and the data ranges of its files. A job that modifies its volume meanwhile cannot redirect
 //! the scan outside it: every path is opened beneath the root, without following symbolic links.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -41,7 +41,7 @@ impl Stamp {
     }
 }
 
-/// Entries with their stamps, sorted by path.
+/// Entries with their stamps, in the order of [`Tree::scan`].
 pub(super) type Listing = Vec<(Entry, Stamp)>;
 
 /// Entries of an earlier listing by path. They are reused if their stamps are still the same.
@@ -72,8 +72,9 @@ impl Tree {
         open_beneath(self.fd(), path, flags)
     }
 
-    /// Returns all entries sorted by path, so directories precede their contents. Skips files that are deleted
-    /// meanwhile. A file with several names appears once as a file, then as hard links to it.
+    /// Returns all entries by name, each directory directly before its contents. In any other order, tar would not restore
+    /// the times of directories. Skips files that are deleted meanwhile. A file with several names appears once as a file,
+    /// then as hard links to it.
     pub(super) fn scan(&self) -> Result<Vec<Entry>, StreamError> {
         Ok(self.list(&EntryCache::new(), None)?.into_iter().map(|(entry, _)| entry).collect())
     }
@@ -83,7 +84,6 @@ impl Tree {
         let mut entries = Listing::new();
         let mut pending = vec![Vec::new()];
         let mut names: BTreeMap<(u64, u64), Vec<u8>> = BTreeMap::new();
-        let mut linked = Vec::new();
         while let Some(path) = pending.pop() {
             if deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 return Err(StreamError::Inexact("the files are too many to be listed during a pause".to_owned()));
@@ -95,26 +95,36 @@ impl Tree {
             let Some((mut entry, stamp)) = found else { continue };
 
             if entry.kind == Kind::Dir {
-                pending.extend(self.children(&path)?);
+                let mut children = self.children(&path)?;
+                children.sort_unstable();
+                pending.extend(children.into_iter().rev());
             } else if stamp.links > 1 {
-                linked.push(((stamp.device, stamp.inode), entries.len()));
-                // The first in order of paths is the file itself.
                 let first = names.entry((stamp.device, stamp.inode)).or_insert_with(|| path.clone());
-                if path < *first {
-                    first.clone_from(&path);
+                if *first != path {
+                    entry.kind = Kind::HardLink { to: first.clone() };
                 }
             }
             entry.path = path;
             entries.push((entry, stamp));
         }
-        for (inode, index) in linked {
-            let (entry, _) = &mut entries[index];
-            if names[&inode] != entry.path {
-                entry.kind = Kind::HardLink { to: names[&inode].clone() };
-            }
-        }
-        entries.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path));
         Ok(entries)
+    }
+
+    /// Adds up the blocks of all files, as `du` does.
+    fn used_bytes(&self) -> Result<u64, StreamError> {
+        let (mut bytes, mut pending, mut linked) = (0, vec![Vec::new()], BTreeSet::new());
+        while let Some(path) = pending.pop() {
+            let opened = self.open_at(&path, OFlags::PATH | OFlags::NOFOLLOW);
+            let Ok(stat) = opened.and_then(fstat) else { continue }; // deleted meanwhile
+
+            if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+                pending.extend(self.children(&path)?);
+            } else if stat.st_nlink > 1 && !linked.insert(stat.st_ino) {
+                continue;
+            }
+            bytes += u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
+        }
+        Ok(bytes)
     }
 
     /// Returns a stamp with a single system call. The path may lead through a symbolic link, so the stamp is only good
@@ -194,6 +204,11 @@ impl Tree {
         };
         read().map_err(|err: Errno| StreamError::io("list", self.full_path(path))(err.into()))
     }
+}
+
+/// Returns the room that a tree takes on its disk.
+pub(crate) fn used_bytes(root: &Path) -> Result<u64, StreamError> {
+    Tree::open(root)?.used_bytes()
 }
 
 /// Opens `path` beneath `root`; the empty path is `root`.

@@ -18,7 +18,7 @@ use super::codec::{Entry, Kind};
 use super::scan::Tree;
 use crate::error::StreamError;
 
-/// Writes entries in the order of their paths. A file's attributes are set after its data, a directory's at the end.
+/// Writes entries, each after its directory. A file's attributes are set after its data, a directory's at the end.
 pub(super) struct Writer {
     tree: Tree,
     /// The file that the next data items belong to.

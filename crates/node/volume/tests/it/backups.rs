@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flynn_types::host::VolumeInfo;
-use flynn_volume::{Exactness, VolumeError, VolumeManager, VolumeUsers};
+use flynn_volume::{Exactness, ExportFormat, VolumeError, VolumeManager, VolumeUsers};
 use parking_lot::Mutex;
 
 use crate::support::{Dir, MIB, MemoryStore, names};
 
 /// This process stands in for the job. It writes only when the export sends its first byte, so it needs no real pause.
 #[derive(Clone, Copy)]
-enum Job {
+pub(crate) enum Job {
     Stopped,
     Pausable,
     WithoutFreezer,
@@ -76,12 +76,13 @@ impl Volume {
     async fn back_up(&self, job: Job, exactness: Exactness, change: fn(&Path)) -> Result<PathBuf, VolumeError> {
         let (bytes, path) = (Arc::<Mutex<Vec<u8>>>::default(), self.path.clone());
         let output = Output { bytes: bytes.clone(), at_first_byte: Some(Box::new(move || change(&path))) };
-        let exported = self.manager.export("v", job, exactness, output).await;
+        let exported = self.manager.export("v", job, exactness, ExportFormat::Tar, output).await;
         assert_eq!(names(&self.dir.join("volumes/dir/tmp")), [""; 0], "the copies are removed");
         exported?;
 
         let id = self.manager.create(VolumeInfo::default(), "default").await.unwrap().id;
-        let stream = bytes.lock().clone();
+        let mut stream = Vec::new();
+        flynn_volume::to_stream(&mut bytes.lock().as_slice(), &mut stream).unwrap();
         self.manager.import(&id, io::Cursor::new(stream)).await.unwrap();
         self.manager.mount_path(&id)
     }

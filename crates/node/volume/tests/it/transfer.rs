@@ -13,7 +13,7 @@ use rustix::fs::{CWD, FileType, Mode, XattrFlags, makedev, mknodat};
 use crate::support::{Dir, MIB, MemoryStore};
 
 /// Returns the metadata and content hash of every entry in a tree.
-fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+pub(crate) fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut described = BTreeMap::new();
     let mut inodes = BTreeMap::new();
     let mut pending = vec![root.to_owned()];
@@ -67,7 +67,7 @@ fn age(path: &Path, secs: u64) {
 }
 
 /// Creates one file of every kind.
-fn populate(root: &Path) {
+pub(crate) fn populate(root: &Path) {
     fs::create_dir_all(root.join("dir/sub")).unwrap();
     fs::create_dir(root.join("empty")).unwrap();
     fs::set_permissions(root.join("empty"), fs::Permissions::from_mode(0o2750)).unwrap();
