@@ -11,8 +11,8 @@ use tracing::warn;
 use crate::copies::{self, StoredCopy};
 use crate::items::Listing;
 use crate::location::NO_ROOM;
-use crate::queries;
 use crate::retention::{self, History};
+use crate::{large_volumes, queries};
 
 pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let settings = queries::plan(&mut *api.sql().await?).await?.settings;
@@ -29,6 +29,7 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let expired = retention::expired(&histories, &settings, Utc::now());
 
     let mut broken_places = BTreeSet::new();
+    let mut by_repository: BTreeMap<&str, Vec<&StoredCopy>> = BTreeMap::new();
     for copy in all.iter().filter(|copy| copy.owns_its_file()) {
         let BackupCopy { item, backup, state, .. } = &copy.summary;
         let is_expired = expired.contains(&(item, backup));
@@ -52,14 +53,33 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
             }
         }
 
-        let sql = &mut *api.sql().await?;
-        if is_expired {
-            copies::delete(sql, copy.file_name()).await?;
-        } else {
-            copies::set_place(sql, copy.file_name(), None).await?;
+        match copy.snapshot_in_bucket() {
+            Some((snapshot, _)) => by_repository.entry(&snapshot.repository).or_default().push(copy),
+            None => record_removal(api, copy, is_expired).await?,
+        }
+    }
+
+    // The files of these copies are gone, so no bootstrap chooses them any more. Their rows stay until their data is gone too.
+    for (repository, removed) in by_repository {
+        if let Err(err) = Box::pin(large_volumes::forget(api, &removed, &all)).await {
+            warn!(repository, err = err.message(), "cannot delete old snapshots: trying again after the next backup");
+            continue;
+        }
+        for copy in removed {
+            record_removal(api, copy, expired.contains(&(&copy.summary.item, &copy.summary.backup))).await?;
         }
     }
     Ok(())
+}
+
+/// A failed copy stays listed with its reason until it expires.
+async fn record_removal(api: &ApiState, copy: &StoredCopy, is_expired: bool) -> Result<()> {
+    let sql = &mut *api.sql().await?;
+    if is_expired {
+        copies::delete(sql, copy.file_name()).await
+    } else {
+        copies::set_place(sql, copy.file_name(), None).await
+    }
 }
 
 fn history<'a>(copies: &[&'a StoredCopy]) -> History<'a> {

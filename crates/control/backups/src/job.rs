@@ -42,8 +42,16 @@ pub(crate) async fn run(
     input: Chunks,
     note: impl Fn(&[u8]) + Send + 'static,
 ) -> Result<Chunks> {
-    let ((sender, receiver), guard) = jobs::run_attached(api, app, job).await?;
-    Ok(streams::from_task(|output| async move {
+    Ok(connect(jobs::run_attached(api, app, job).await?, input, note))
+}
+
+/// Like [`run`], for a job that has started.
+pub(crate) fn connect(
+    ((sender, receiver), guard): (jobs::Connection, jobs::StopGuard),
+    input: Chunks,
+    note: impl Fn(&[u8]) + Send + 'static,
+) -> Chunks {
+    streams::from_task(|output| async move {
         let mut guard = guard;
         tokio::select! {
             fed = feed(sender, input) => fed?,
@@ -52,7 +60,7 @@ pub(crate) async fn run(
         guard.disarmed = true;
         drop(guard);
         Ok(())
-    }))
+    })
 }
 
 /// Returns only if the input fails. A job that has stopped reading gives its reason with its exit status.

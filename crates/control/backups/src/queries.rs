@@ -1,5 +1,7 @@
 //! `backup_settings` and `stored_backups`.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, Utc};
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_store::{AppUuid, Columns as _, ReleaseUuid, Result, all};
@@ -133,10 +135,10 @@ pub(crate) async fn set_contents(sql: &mut PgConnection, id: &str, contents: &Co
     Ok(())
 }
 
-pub(crate) async fn contents(sql: &mut PgConnection, id: &str) -> Result<Contents> {
-    // The backup may have expired since it was listed.
-    let row = sqlx::query("SELECT contents FROM stored_backups WHERE id = $1").bind(id).fetch_optional(sql).await?;
-    Ok(row.map(|row| row.json("contents")).transpose()?.unwrap_or_default())
+/// Returns the contents of each backup's own archive, by the backup's id.
+pub(crate) async fn contents(sql: &mut PgConnection) -> Result<BTreeMap<String, Contents>> {
+    let rows = sqlx::query("SELECT id, contents FROM stored_backups").fetch_all(sql).await?;
+    Ok(all(&rows, |row| Ok((row.try_get("id")?, row.json("contents")?)))?.into_iter().collect())
 }
 
 pub(crate) async fn delete(sql: &mut PgConnection, id: &str) -> Result<()> {

@@ -7,13 +7,14 @@ use flynn_backup::complete::{self, PLATFORM};
 use flynn_core::ApiState;
 use flynn_destination::copies::{Candidate, ItemData, assemble, choose};
 use flynn_destination::members;
-use flynn_destination::streams::Chunks;
+use flynn_destination::restic::{Repository, VolumeFiles};
+use flynn_destination::streams::{self, Chunks};
 use flynn_store::Result;
-use flynn_types::backup::{BackupCopy, CopyState, ItemKind, LATEST};
+use flynn_types::backup::{BackupCopy, Contents, CopyState, ItemKind, LATEST};
 use flynn_types::error::ApiError;
 
-use crate::audit;
 use crate::copies::{self, StoredCopy};
+use crate::{audit, restic_job};
 
 /// Returns the copy that `reference` names among those of one item, which come newest first, or the reason why there is none.
 fn select<'a>(copies: &[&'a BackupCopy], reference: &str) -> Result<&'a BackupCopy, String> {
@@ -85,6 +86,11 @@ async fn copies_of(api: &ApiState, item: &str) -> Result<Vec<StoredCopy>> {
 }
 
 async fn read(api: &ApiState, copy: &StoredCopy) -> Result<Option<Chunks>> {
+    if let Some((snapshot, destination)) = copy.snapshot_in_bucket()
+        && !Repository::open(destination, &snapshot.repository)?.has(snapshot).await?
+    {
+        return Ok(None);
+    }
     match &copy.place {
         Some(place) => place.read(api, copy.file_name()).await,
         None => Ok(None),
@@ -100,10 +106,26 @@ async fn unpack(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
     Ok(ItemData { contents: copy.contents.clone(), data: members::find(file, &member).await? })
 }
 
-/// Opens the copy of a resource or a volume. `reference` is the id of a backup, or `latest`.
+/// Opens the copy of a resource. `reference` is the id of a backup, or `latest`.
 pub(crate) async fn open_item(api: &ApiState, what: &str, item: &str, reference: &str) -> Result<ItemData> {
+    let (copy, file) = require_file(api, what, item, reference).await?;
+    Ok(unpack(&copy, file).await?)
+}
+
+/// Like [`open_item`], for a volume.
+pub(crate) async fn open_volume(api: &ApiState, item: &str, reference: &str) -> Result<(Contents, VolumeFiles)> {
+    let (copy, file) = require_file(api, "volume", item, reference).await?;
+    let ItemData { contents, data } = unpack(&copy, file).await?;
+    let files = match copy.snapshot_in_bucket() {
+        Some((snapshot, destination)) => VolumeFiles::Restic(snapshot.clone(), destination.clone()),
+        None => VolumeFiles::Compressed(data),
+    };
+    Ok((contents, files))
+}
+
+async fn require_file(api: &ApiState, what: &str, item: &str, reference: &str) -> Result<(StoredCopy, Chunks)> {
     match open_file(api, item, reference).await? {
-        Ok((copy, file)) => Ok(unpack(&copy, file).await?),
+        Ok(opened) => Ok(opened),
         Err(reason) => {
             Err(ApiError::object_not_found(format!("cannot restore the {what} {item}, because {reason}")).into())
         }
@@ -149,10 +171,17 @@ async fn open_best(
 
         let at = copies.iter().position(|copy| copy.summary.backup == chosen.backup).expect("it was chosen among them");
         let copy = copies.remove(at);
-        match read(&api, &copy).await? {
-            Some(file) => return Ok(Some((chosen, unpack(&copy, file).await?))),
-            None => copies::set_missing(&mut *api.sql().await?, copy.file_name(), true).await?,
+        let Some(file) = read(&api, &copy).await? else {
+            copies::set_missing(&mut *api.sql().await?, copy.file_name(), true).await?;
+            continue;
+        };
+
+        // A download must restore without the bucket.
+        let mut item = unpack(&copy, file).await?;
+        if let Some((snapshot, destination)) = copy.snapshot_in_bucket() {
+            item.data = streams::compress(Box::pin(restic_job::export(&api, snapshot, destination)).await?);
         }
+        return Ok(Some((chosen, item)));
     }
 }
 

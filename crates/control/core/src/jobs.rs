@@ -64,7 +64,28 @@ pub struct JobPlan {
 
 /// Runs a job for the controller itself. Dropping the guard stops the job.
 pub async fn run_attached(api: &ApiState, app: &str, new: NewJob) -> Result<(Connection, StopGuard)> {
-    let (job, connection) = plan(api, app, new).await?.start_anywhere(api, AttachMode::Plain).await?;
+    let started = plan(api, app, new).await?.start_anywhere(api, AttachMode::Plain).await?;
+    guarded(api, started).await
+}
+
+/// Like [`run_attached`], on this host. The job also mounts `volumes` at their paths, and they outlast the job.
+pub async fn run_attached_on(
+    api: &ApiState,
+    app: &str,
+    new: NewJob,
+    host: &Host,
+    volumes: Vec<Volume>,
+) -> Result<(Connection, StopGuard)> {
+    let mut plan = plan(api, app, new).await?;
+    if let Some(volume) = volumes.first() {
+        // The scheduler would otherwise take the job for the owner of these volumes.
+        plan.new.meta.insert(SHARES_VOLUMES.to_owned(), volume.id.clone());
+    }
+    plan.shared_volumes = volumes;
+    guarded(api, plan.start(api, host, AttachMode::Plain).await?).await
+}
+
+async fn guarded(api: &ApiState, (job, connection): (Job, Option<Connection>)) -> Result<(Connection, StopGuard)> {
     let client = hosts::find(api, &job.host_id).await?.client;
     let guard = StopGuard { client, id: job.id, tasks: api.tasks.clone(), is_shell: false, disarmed: false };
     Ok((connection.ok_or_else(|| ApiError::internal("the host has not attached"))?, guard))

@@ -9,7 +9,7 @@ use flynn_core::ApiState;
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::hosts::{self, Host, host_error};
 use flynn_core::volumes::{event, managed};
-use flynn_destination::copies::ItemData;
+use flynn_destination::restic::VolumeFiles;
 use flynn_destination::streams::{self, Chunks};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_instances::Watched;
@@ -21,7 +21,7 @@ use flynn_types::controller::{App, DETACHED, Volume, VolumeState, volume_meta};
 use flynn_types::error::ApiError;
 use flynn_types::host::{VolumeInfo, VolumeType};
 
-use crate::{copies, stored_data};
+use crate::{copies, restic_job, stored_data};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -46,7 +46,7 @@ async fn from_stored(
         return Err(refusal().into());
     }
 
-    let ItemData { mut contents, data: files } = stored_data::open_item(&api, "volume", &id, &reference).await?;
+    let (mut contents, files) = stored_data::open_volume(&api, &id, &reference).await?;
     let saved = contents.volumes.pop().filter(|saved| saved.app_id == app.id).ok_or_else(refusal)?;
     api.run_to_completion(create(api.clone(), app, saved, DETACHED, files)).await.map(Json)
 }
@@ -60,9 +60,9 @@ async fn from_body(
     // The app is stopped. A volume that has its number from the start cannot be overlooked when the app starts.
     let is_taken = volumes_of_job(&api, &app, &saved).await?.iter().any(|volume| volume.path == saved.path);
     let number = if is_taken { DETACHED } else { saved.number };
-    api.run_to_completion(create(api.clone(), app, saved, number, streams::from_body(body.into_data_stream())))
-        .await
-        .map(Json)
+    let files = VolumeFiles::read(streams::from_body(body.into_data_stream())).await;
+    let files = files.map_err(|err| store::invalid("", format!("cannot read the volume's files: {err}")))?;
+    api.run_to_completion(create(api.clone(), app, saved, number, files)).await.map(Json)
 }
 
 async fn volumes_of_job(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<Vec<Volume>> {
@@ -86,7 +86,13 @@ async fn choose_host(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<H
     Ok(best.ok_or_else(|| ApiError::unavailable("no host answers"))?)
 }
 
-async fn create(api: ApiState, app: App, saved: SavedVolume, number: u32, files: Chunks) -> Result<Volume> {
+/// The hosts of every release take a stream, so the controller converts a tar file.
+async fn import(host: &Host, volume: &str, files: Chunks) -> Result<()> {
+    let (stream, source) = Watched::of(streams::transform(streams::decompress(files), flynn_volume::to_stream));
+    source.explain(host.client.import_volume(volume, stream).await.map_err(host_error))
+}
+
+async fn create(api: ApiState, app: App, saved: SavedVolume, number: u32, files: VolumeFiles) -> Result<Volume> {
     let host = choose_host(&api, &app, &saved).await?;
     let meta = [
         (volume_meta::APP, app.id.clone()),
@@ -105,9 +111,14 @@ async fn create(api: ApiState, app: App, saved: SavedVolume, number: u32, files:
 
     let info = VolumeInfo { kind: VolumeType::Data, meta, ..VolumeInfo::default() };
     let info = host.client.create_volume("default", Some(&info)).await.map_err(host_error)?;
-    let (files, source) = Watched::of(streams::decompress(files));
-    if let Err(err) = source.explain(host.client.import_volume(&info.id, files).await.map_err(host_error)) {
-        // The host needs a moment to notice a broken upload.
+    let filled = match files {
+        VolumeFiles::Compressed(files) => import(&host, &info.id, files).await,
+        VolumeFiles::Restic(snapshot, destination) => {
+            Box::pin(restic_job::restore(&api, &host, &info.id, &snapshot, &destination)).await
+        }
+    };
+    if let Err(err) = filled {
+        // The host needs a moment to notice a broken upload, or the end of a job.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         let _ = host.client.destroy_volume(&info.id).await; // `flynn volume` lists it otherwise
         return Err(err);

@@ -2,8 +2,10 @@
 
 mod backups;
 mod layers;
+mod restic;
 mod rootfs;
 mod support;
+mod tar_files;
 mod transfer;
 mod volumes;
 mod workspaces;

@@ -87,3 +87,145 @@ fn a_vanished_copy_is_passed_over(shell: &Repository<'_>, store: &Store, first_b
     assert_contains(&shell.run("flynn -a shop backup copies"), &[" missing ", "its file is missing"]);
     assert_contains(&shell.run("flynn notification problems"), &["of shop is not good"]);
 }
+
+mod slow {
+    use std::io::Write as _;
+
+    use flynn_scenarios::{Node, block_on};
+    use http::Method;
+    use serde_json::Value;
+
+    use super::*;
+    use crate::databases::wait_for_output;
+
+    /// 4,000 files of 4 KB that do not compress, and a second name for one of them.
+    const FILL: &str = "head -c 16000k /dev/urandom | split -b 4k -a 4 -d; ln x0001 link";
+    const CHANGE: &str = "for file in x*00; do head -c 4k /dev/urandom >$file; done";
+    const DESCRIBE: &str = r#"{ stat -c "%n %a %u %g %h %y" . *; cat *; } | sha256sum"#;
+
+    fn in_volume(shell: &Repository<'_>, app: &str, script: &str) -> String {
+        shell.run(&format!("flynn -a {app} exec web.1 sh -ec 'cd /data; {script}'"))
+    }
+
+    /// Newest first.
+    fn copies(platform: &Platform) -> Vec<Value> {
+        serde_json::from_value(platform.call(Method::GET, "/apps/shop/backup-copies", Value::Null).unwrap()).unwrap()
+    }
+
+    /// Returns the objects in the repositories of all volumes whose names contain this part.
+    fn objects(shell: &Repository<'_>, credentials: &str, part: &str) -> Vec<String> {
+        let listing =
+            shell.run(&format!(r#"{credentials}curl -fsS "$S3_ENDPOINT/backups-s3?prefix=production/items/""#));
+        let names = listing.split("<Key>").filter_map(|rest| Some(rest.split_once("</Key>")?.0));
+        names.filter(|name| name.contains("/restic/") && name.contains(part)).map(str::to_owned).collect()
+    }
+
+    /// Makes a backup, after which all earlier copies expire.
+    fn expire_earlier_copies(shell: &Repository<'_>) {
+        psql(shell, "controller", "UPDATE backup_copies SET created_at = created_at - interval '2 days'");
+        shell.run("flynn backup configure --daily 1 --weekly 0 --monthly 0; flynn backup run");
+    }
+
+    #[test]
+    fn a_large_volume_uploads_only_its_changes_and_comes_back_in_every_way() {
+        let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
+        let (user, store) = (User::at(&platform).unwrap(), Store::start());
+        let shop = Repository::new(&platform, &user, "shop");
+        shop.commit("index.html", "shop");
+        shop.run(
+            "flynn create shop; flynn deployment min-uptime 0; flynn volume add web /data; git push -q flynn main",
+        );
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+
+        let first_files = in_volume(&shop, "shop", &format!("{FILL}; {DESCRIBE}"));
+        let credentials = store.credentials_for(&platform);
+        shop.run(&format!(
+            "flynn meta set backup.large-volume-size=10MB; {credentials}{}",
+            manual("Set a destination")
+        ));
+        in_volume(&shop, "shop", CHANGE);
+        shop.run("flynn backup run");
+
+        let [second, first] = <[Value; 2]>::try_from(copies(&platform)).unwrap();
+        let uploaded_bytes = second["size_bytes"].as_u64().unwrap();
+        let _ = writeln!(std::io::stderr(), "uploaded {} bytes, and then {uploaded_bytes}", first["size_bytes"]);
+        assert!(second["state"] == "good" && uploaded_bytes <= (16_000 << 10) / 20, "{first}\n{second}");
+
+        let backup = first["backup"].as_str().unwrap();
+        let volume = shop.run(&format!("flynn volume restore --backup {backup} web.1 2>/dev/null"));
+        let restored =
+            shop.run(&format!("flynn run --volume {} sh -ec 'cd /data; {DESCRIBE}' </dev/null", volume.trim()));
+        assert_eq!(restored, first_files);
+
+        expire_earlier_copies(&shop);
+        wait_until(CHANGE_TIMEOUT, "the old snapshots are gone", || match copies(&platform).len() {
+            1 => Ok(()),
+            count => Err(format!("{count} copies")),
+        })
+        .unwrap();
+        assert_eq!(objects(&shop, &credentials, "/snapshots/").len(), 1);
+
+        lost_data_begins_a_new_repository(&platform, &shop, &store, &credentials);
+        let files = a_killed_backup_leaves_no_job_and_spoils_no_other(&platform, &shop);
+
+        shop.run("flynn backup download --file cluster.tar; flynn cluster restore -y --file cluster.tar --app shop --as copy");
+        platform.wait_for_response("copy", "shop", CHANGE_TIMEOUT).unwrap();
+        assert_eq!(in_volume(&shop, "copy", DESCRIBE), files);
+
+        let key = shop.run("cat backup-key.txt");
+        platform.cluster.down().unwrap();
+        a_new_cluster_has_the_files(&store, &key, &files);
+    }
+
+    fn lost_data_begins_a_new_repository(platform: &Platform, shop: &Repository<'_>, store: &Store, credentials: &str) {
+        store.delete(&objects(shop, credentials, "/data/")[0]);
+        shop.run("flynn backup run");
+
+        let copies = copies(platform);
+        assert!(copies[0]["state"] == "good" && copies[0]["size_bytes"].as_u64() > Some(16_000 << 10), "{copies:?}");
+        assert_contains(copies[1]["error"].as_str().unwrap(), &["its repository is damaged"]);
+        assert_eq!(objects(shop, credentials, "/config").len(), 2);
+    }
+
+    /// Returns the description of the files in the last backup.
+    fn a_killed_backup_leaves_no_job_and_spoils_no_other(platform: &Platform, shop: &Repository<'_>) -> String {
+        let node = Node::of(platform.cluster.host(0));
+        let find_job = |words: [&str; 2]| {
+            let mut jobs = block_on(node.api().jobs(true)).map_err(|err| err.to_string())?.into_values();
+            let job = jobs.find(|it| words.iter().all(|word| it.job.config.args.iter().any(|arg| arg == word)));
+            job.map(|it| it.job.id).ok_or_else(|| format!("no job runs {words:?}"))
+        };
+        let controller = find_job(["/bin/flynn-system", "controller"]).unwrap();
+
+        // The upload then takes long enough to be interrupted.
+        in_volume(shop, "shop", "head -c 200M /dev/urandom >video");
+        platform.call(Method::POST, "/backups", Value::Null).unwrap();
+        let saving = wait_until(CHANGE_TIMEOUT, "restic saves", || find_job(["restic-job", "save"])).unwrap();
+        shop.run(&format!("sleep 1; flynn-host signal {controller} 9"));
+        node.wait_until_exited(&saving, CHANGE_TIMEOUT).unwrap();
+
+        wait_for_output(shop, "sleep 1; flynn backup copies 2>&1 | grep -c ' failed '", "1");
+        let files = in_volume(shop, "shop", &format!("rm video; {DESCRIBE}"));
+        shop.run("flynn backup run");
+        let copies = copies(platform);
+        assert!(copies[0]["size_bytes"].as_u64() < Some(1 << 20), "the repository goes on: {copies:?}");
+        files
+    }
+
+    fn a_new_cluster_has_the_files(store: &Store, key: &str, files: &str) {
+        let platform = Platform::hosts_with_engines(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES).unwrap();
+        let (host, folder) = (platform.cluster.host(0), platform.cluster.dir());
+        std::fs::write(folder.join("backup-key.txt"), key).unwrap();
+
+        let command = manual("The whole cluster").trim().replace("10.0.0.1,10.0.0.2,10.0.0.3", &host.ip().to_string());
+        let options = format!("--images {} --state restore.json", platform.images.display());
+        let line = format!("cd {}; {}{command} {options}", folder.display(), store.credentials_for(&platform));
+        let output = host.command_in("sh").unwrap().args(["-ec", &line]).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let user = User::at(&platform).unwrap();
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+        assert_eq!(in_volume(&Repository::new(&platform, &user, "shell"), "shop", DESCRIBE), files);
+        platform.cluster.down().unwrap();
+    }
+}

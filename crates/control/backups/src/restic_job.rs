@@ -1,0 +1,105 @@
+//! Runs restic in a one-off job of the controller's release. The job's memory and scratch volume then cannot harm the controller.
+
+use flynn_core::hosts::{self, Host};
+use flynn_core::{ApiState, jobs};
+use flynn_destination::restic::{Report, Repository, Session, Snapshot, Task};
+use flynn_destination::streams::Chunks;
+use flynn_store::Result;
+use flynn_types::backup::Destination;
+use flynn_types::controller::{NewJob, Volume};
+use flynn_types::resource::{Resource, ResourceType, Resources};
+
+use crate::failure::failure;
+use crate::job;
+
+const APP: &str = "controller";
+const SCRATCH: &str = "/data";
+/// A restore mounts the new volume as `files` in this directory.
+const RESTORE_PARENT: &str = "/restore";
+/// restic keeps an index with about 100 bytes for each file and each megabyte, and whole directories while it reads them.
+const MEMORY: Resource = Resource { request: Some(256 << 20), limit: Some(2 << 30) };
+
+/// Returns the host with the most room, if a scratch copy of this size leaves a tenth of its disk free.
+pub(crate) async fn host_with_room(api: &ApiState, files_bytes: u64) -> Result<Option<Host>> {
+    let space = hosts::disk_space(api).await?;
+    let mut rooms = Vec::new();
+    for host in hosts::all(api).await? {
+        rooms.extend(space.get(&host.id).map(|disk| (disk.spare(), host)));
+    }
+
+    let best = rooms.into_iter().max_by_key(|(spare_bytes, _)| *spare_bytes);
+    Ok(best.filter(|(spare_bytes, _)| *spare_bytes >= files_bytes).map(|(_, host)| host))
+}
+
+/// Runs a task that needs no room for files.
+pub(crate) async fn run(api: &ApiState, repository: &Repository, task: Task) -> Result<Report> {
+    let host = host_with_room(api, 0).await?.ok_or_else(|| failure("no host answers"))?;
+    let (session, output) = start(api, &host, repository, task, None, Vec::new()).await?;
+    Ok(session.report(output).await?)
+}
+
+pub(crate) async fn save(
+    api: &ApiState,
+    host: &Host,
+    repository: &Repository,
+    backup: &str,
+    tar: Chunks,
+) -> Result<Report> {
+    let task = Task::Save { backup: backup.to_owned() };
+    let (session, output) = start(api, host, repository, task, Some(tar), Vec::new()).await?;
+    Ok(session.report(output).await?)
+}
+
+/// Fills a new volume in place, so a restore needs no scratch copy.
+pub(crate) async fn restore(
+    api: &ApiState,
+    host: &Host,
+    volume: &str,
+    snapshot: &Snapshot,
+    destination: &Destination,
+) -> Result<()> {
+    let repository = Repository::open(destination, &snapshot.repository)?;
+    let task = Task::Restore { snapshot: snapshot.id.clone(), parent: RESTORE_PARENT.to_owned() };
+    let volume = Volume { id: volume.to_owned(), path: format!("{RESTORE_PARENT}/files"), ..Volume::default() };
+
+    let (session, output) = start(api, host, &repository, task, None, vec![volume]).await?;
+    Ok(session.report(output).await.map(drop)?)
+}
+
+/// Returns the files as a tar file. Its first byte comes only once all files are on a scratch volume.
+pub(crate) async fn export(api: &ApiState, snapshot: &Snapshot, destination: &Destination) -> Result<Chunks> {
+    let Some(host) = host_with_room(api, snapshot.files_bytes).await? else {
+        return Err(failure(format!("no host has room for a scratch copy of {} MB", snapshot.files_bytes >> 20)));
+    };
+    let repository = Repository::open(destination, &snapshot.repository)?;
+
+    let task = Task::Export { snapshot: snapshot.id.clone() };
+    let (session, output) = start(api, &host, &repository, task, None, Vec::new()).await?;
+    Ok(session.stream(output))
+}
+
+async fn start(
+    api: &ApiState,
+    host: &Host,
+    repository: &Repository,
+    task: Task,
+    files: Option<Chunks>,
+    volumes: Vec<Volume>,
+) -> Result<(Session, Chunks)> {
+    let own_ip = std::env::var("EXTERNAL_IP").ok().and_then(|ip| ip.parse().ok());
+    let own_ip = own_ip.ok_or_else(|| failure("this controller does not run in a cluster"))?;
+    let session = Session::start(repository, task, own_ip).await?;
+
+    let new = NewJob {
+        release_id: flynn_instances::release_of(&mut *api.sql().await?, APP).await?.id,
+        args: session.command(SCRATCH),
+        resources: Resources([(ResourceType::Memory, MEMORY)].into()),
+        data: true,
+        disable_log: true,
+        partition: "background".to_owned(),
+        ..NewJob::default()
+    };
+    let attached = Box::pin(jobs::run_attached_on(api, APP, new, host, volumes)).await?;
+    let output = job::connect(attached, session.input(files), |_| {});
+    Ok((session, output))
+}
