@@ -38,6 +38,7 @@ mod router;
 mod scheduler;
 mod site;
 mod table;
+mod volume_backups;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -55,6 +56,9 @@ struct Cli {
     /// Writes the figures to docs/performance.md, without the goals, and draws its chart
     #[arg(long)]
     write: bool,
+    /// The size of the volume in the benchmark volume-backups
+    #[arg(long, value_name = "MB", default_value_t = 2048)]
+    volume_size: u64,
     /// Runs inside of a host: keeps instances alive at this address
     #[arg(long, hide = true)]
     beat: Option<String>,
@@ -67,6 +71,7 @@ struct Cli {
 }
 
 type Measurement = fn(usize, &mut Table) -> anyhow::Result<()>;
+type MeasurementWithOptions<'a> = dyn Fn(usize, &mut Table) -> anyhow::Result<()> + 'a;
 
 const ALL: &[(&str, Measurement)] = &[
     ("start", jobs::one_at_a_time),
@@ -120,7 +125,13 @@ fn main() -> ExitCode {
             |filter: &String| name.strip_prefix(&**filter).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
         cli.only.is_empty() || cli.only.iter().any(matches)
     };
-    for (name, measure) in ALL.iter().filter(|(name, _)| is_selected(name)) {
+
+    let volumes = |rounds, table: &mut Table| volume_backups::measure(cli.volume_size, rounds, table);
+    let mut benchmarks: Vec<(&str, &MeasurementWithOptions<'_>)> = Vec::new();
+    benchmarks.extend(ALL.iter().map(|(name, measure)| (*name, measure as &MeasurementWithOptions<'_>)));
+    benchmarks.push(("volume-backups", &volumes));
+
+    for (name, measure) in benchmarks.into_iter().filter(|(name, _)| is_selected(name)) {
         let _ = writeln!(std::io::stderr(), "── {name}");
         let mut part = Table::default();
         let mut result = measure(cli.rounds, &mut part);
