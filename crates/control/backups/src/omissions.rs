@@ -10,6 +10,7 @@ pub(crate) const UNFINISHED_RESTORE: &str =
     "a part of the data, because `flynn mysql restore` was running or had been killed: repeat that restore";
 pub(crate) const NO_SNAPSHOT: &str =
     "perhaps some of the writes during the dump, because the server is of an earlier release: update the cluster";
+pub(crate) const UNLOGGED_ROWS: &str = "the rows of unlogged tables, because the server has no primary";
 
 /// MySQL's comments quote the queries of stale views.
 const MAX_HEAD_BYTES: usize = 4 << 20;
@@ -17,6 +18,8 @@ const MAX_HEAD_BYTES: usize = 4 << 20;
 const MAX_OMISSIONS: usize = 20;
 /// The comments of `dump-flynn-mysql` come before this statement.
 const MYSQL_HEAD_END: &[u8] = b"\n/*!40101 SET ";
+/// A field in the first line of PostgreSQL's dump.
+const POSTGRES_UNLOGGED_ROWS: &[u8] = br#"{"lacks_unlogged_rows":true"#;
 /// A field in the header of MongoDB's archive.
 const MONGODB_SNAPSHOT: &[u8] = b"\x08snapshot\0\x01";
 /// The first terminator of an archive follows its header and the list of its collections.
@@ -24,9 +27,10 @@ const MONGODB_HEAD_END: &[u8] = b"\xff\xff\xff\xff";
 
 /// Returns the omissions, each with its reason, and the whole dump.
 pub(crate) async fn read(provider: &str, dump: Chunks) -> io::Result<(Vec<String>, Chunks)> {
-    let end = match provider {
-        "mysql" => MYSQL_HEAD_END,
-        "mongodb" => MONGODB_HEAD_END,
+    let (end, omissions_in): (&[u8], fn(&[u8]) -> _) = match provider {
+        "postgres" => (b"\n", of_postgres),
+        "mysql" => (MYSQL_HEAD_END, of_mysql),
+        "mongodb" => (MONGODB_HEAD_END, of_mongodb),
         _ => return Ok((Vec::new(), dump)),
     };
 
@@ -40,8 +44,12 @@ pub(crate) async fn read(provider: &str, dump: Chunks) -> io::Result<(Vec<String
 
     // Rows may look like comments.
     let start = &head[..memchr::memmem::find(&head, end).unwrap_or(head.len())];
-    let omissions = if provider == "mysql" { of_mysql(start) } else { of_mongodb(start) };
+    let omissions = omissions_in(start);
     Ok((omissions, streams::from_bytes(head).chain(dump).boxed()))
+}
+
+fn of_postgres(head: &[u8]) -> Vec<String> {
+    if head.starts_with(POSTGRES_UNLOGGED_ROWS) { vec![UNLOGGED_ROWS.to_owned()] } else { Vec::new() }
 }
 
 fn of_mysql(head: &[u8]) -> Vec<String> {

@@ -21,7 +21,7 @@ use tracing::info;
 
 use crate::failure::failure;
 use crate::items::engine_of;
-use crate::omissions::{NO_SNAPSHOT, UNFINISHED_RESTORE};
+use crate::omissions::{NO_SNAPSHOT, UNFINISHED_RESTORE, UNLOGGED_ROWS};
 use crate::row_counts::RowCounter;
 use crate::{job, queries};
 
@@ -113,6 +113,7 @@ impl<'a> Prover<'a> {
         match checked {
             Ok(()) if lacks(UNFINISHED_RESTORE) => Verdict::Bad(format!("it lacks {UNFINISHED_RESTORE}")),
             Ok(()) if lacks(NO_SNAPSHOT) => Verdict::Untested("it may not be from one moment".to_owned()),
+            Ok(()) if lacks(UNLOGGED_ROWS) => Verdict::Untested(format!("it lacks {UNLOGGED_ROWS}")),
             Ok(()) => Verdict::Good,
             Err(err) => Verdict::Bad(format!("it does not restore: {}", err.message())),
         }

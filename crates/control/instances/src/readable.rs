@@ -1,6 +1,7 @@
 //! Finds a peer to dump from. A server that has lost its other peers takes no writes, and needs its backup most.
 
 use flynn_core::ApiState;
+use flynn_inventory::PeerData;
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_store::{Error, Result};
 use flynn_types::discoverd::Instance;
@@ -38,12 +39,18 @@ async fn best_of(peers: &[Instance]) -> Option<PeerClient> {
         let Ok(Ok(status)) = tokio::time::timeout(STATUS_TIMEOUT, peer.status()).await else { continue };
         match role_if_running(&status) {
             Some(Role::Primary) => return Some(peer),
-            Some(Role::Sync) => sync = Some(peer),
-            // An async may be days behind, and its copy would displace a newer one as `latest`.
+            Some(Role::Sync) if !is_outdated_sync(&status) => sync = Some(peer),
+            // Another peer may be days behind, and its copy would displace a newer one as `latest`.
             _ => {}
         }
     }
     sync
+}
+
+/// An async that has become the sync needs time to catch up.
+fn is_outdated_sync(status: &Status) -> bool {
+    let state = status.peer.as_ref().and_then(|peer| peer.state.as_ref());
+    state.is_none_or(|state| PeerData::of(Role::Sync, state, status.database.as_ref()) == PeerData::Outdated)
 }
 
 fn role_if_running(status: &Status) -> Option<Role> {

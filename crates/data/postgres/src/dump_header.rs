@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_types::backup::DumpHeader;
+use serde::Serialize;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 
 use crate::catalog;
@@ -26,6 +27,26 @@ const TABLES: &str = "SELECT c.oid::regclass::text, coalesce((
     FROM pg_class c WHERE relkind = 'r' AND relpersistence <> 't' AND c.oid >= 16384
         AND NOT (relpersistence = 'u' AND pg_is_in_recovery())
         AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')";
+
+const LACKS_UNLOGGED_ROWS: &str =
+    "SELECT pg_is_in_recovery() AND EXISTS (SELECT FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u')";
+
+/// The first line of a dump.
+#[derive(Serialize)]
+struct Line<'a> {
+    /// Comes first, because the controller looks for it only at the start.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    lacks_unlogged_rows: bool,
+    #[serde(flatten)]
+    header: &'a DumpHeader,
+}
+
+/// Returns the header as a line of JSON, which also says if this server is a standby that lacks some of the database's rows.
+pub(crate) async fn to_line(sql: &mut PgConnection, header: &DumpHeader) -> sqlx::Result<String> {
+    let lacks_unlogged_rows = sqlx::query_scalar(LACKS_UNLOGGED_ROWS).fetch_one(sql).await?;
+    let json = serde_json::to_string(&Line { lacks_unlogged_rows, header });
+    Ok(json.map_err(|err| sqlx::Error::Encode(err.into()))? + "\n")
+}
 
 pub async fn read(sql: &mut PgConnection, user: &str, database: &str) -> sqlx::Result<DumpHeader> {
     let json: String = sqlx::query_scalar(SETTINGS).bind(user).bind(database).fetch_one(sql).await?;

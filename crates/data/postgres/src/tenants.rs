@@ -136,9 +136,9 @@ impl Tenants for PostgresTenants {
         if counts_rows {
             header.rows = dump_header::count_rows(sql.connection()).await.map_err(query_error)?;
         }
+        let line = dump_header::to_line(sql.connection(), &header).await.map_err(query_error)?;
         sql.close().await;
 
-        let line = format!("{}\n", serde_json::json!(header));
         Ok(Body::from_stream(stream::iter([Ok(line.into()), Ok(first.unwrap_or_default())]).chain(dump)))
     }
 

@@ -63,6 +63,8 @@ mod slow {
                 DROP TABLE gone; CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING'",
         );
         assert_eq!(shell.run("echo 'CREATE TABLE fish (a INT);' | flynn -a shop mysql restore -q"), "");
+        shell.run("flynn create -r '' blog; flynn -a blog resource add postgres");
+        psql(&shell, "blog", "CREATE UNLOGGED TABLE sessions AS SELECT 1");
         for instance in ["flynn-postgres-17", "flynn-mariadb-11"] {
             flynn_harness::wait_until(CHANGE_TIMEOUT, instance, || platform.check_instance(instance)).unwrap();
         }
@@ -71,8 +73,9 @@ mod slow {
         stop_all_peers_but_one(&platform, "flynn-mariadb-11", true);
 
         let omissions = ["the view `stale`, because", "the history of the table `prices`, because"];
-        let output = shell.run("flynn backup run");
-        assert_contains(&output, &["The backup is good"]);
+        let output = shell.refused("flynn backup run");
+        assert_contains(&output, &["of blog; its other copies are good", "the rows of unlogged tables"]);
+        assert!(!output.contains("of shop, "), "{output}");
         assert_contains(&output, &omissions);
         assert_contains(&shell.run("flynn -a shop backup copies"), &omissions);
         platform.cluster.down().unwrap();
