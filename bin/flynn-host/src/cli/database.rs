@@ -23,6 +23,9 @@ enum DatabaseCommand {
         server: String,
         /// The id of the peer's host
         host: String,
+        /// Go on although this peer may be empty, or a better peer's host is up
+        #[arg(long)]
+        force: bool,
         /// Do not ask before the other peers are given up
         #[arg(short, long)]
         yes: bool,
@@ -31,6 +34,9 @@ enum DatabaseCommand {
     GiveUp {
         /// The server's name, as `flynn-host status` shows it
         server: String,
+        /// Go on although the host of a peer is up
+        #[arg(long)]
+        force: bool,
         /// Do not ask before its databases are given up
         #[arg(short, long)]
         yes: bool,
@@ -40,14 +46,14 @@ enum DatabaseCommand {
 impl Database {
     pub(super) async fn run(self) -> Outcome {
         match self.command {
-            DatabaseCommand::Promote { server, host, yes } => promote(&server, &host, yes).await,
-            DatabaseCommand::GiveUp { server, yes } => give_up(&server, yes).await,
+            DatabaseCommand::Promote { server, host, force, yes } => promote(&server, &host, force, yes).await,
+            DatabaseCommand::GiveUp { server, force, yes } => give_up(&server, force, yes).await,
         }
     }
 }
 
-async fn promote(server: &str, host: &str, yes: bool) -> Outcome {
-    let promotion = Promotion::plan(connect()?, server, host).await.context("nothing was changed")?;
+async fn promote(server: &str, host: &str, force: bool, yes: bool) -> Outcome {
+    let promotion = Promotion::plan(connect()?, server, host, force).await.context("nothing was changed")?;
 
     if promotion.may_lose_writes() {
         print(&format!("The peer on {host} may lack the latest writes of every database in {server}.\n"));
@@ -66,8 +72,8 @@ async fn promote(server: &str, host: &str, yes: bool) -> Outcome {
     Ok(report_writes(server, takes_writes))
 }
 
-async fn give_up(server: &str, yes: bool) -> Outcome {
-    let abandonment = Abandonment::plan(connect()?, server).await.context("nothing was changed")?;
+async fn give_up(server: &str, force: bool, yes: bool) -> Outcome {
+    let abandonment = Abandonment::plan(connect()?, server, force).await.context("nothing was changed")?;
     let losses = abandonment.losses().await.context("nothing was changed")?;
 
     print(&format!("{server} starts again without any database. Its data is lost even if its hosts return.\n"));

@@ -17,6 +17,8 @@ pub struct Inventory {
     pub servers: Vec<Server>,
     /// Each has the only copy of its files.
     pub volumes: Vec<Volume>,
+    /// The databases whose server was given up. Only their copies are left.
+    pub lost_databases: Vec<Item>,
     /// The records come from a controller of an earlier release, which lists neither copies nor deleted databases.
     pub is_partial: bool,
 }
@@ -58,6 +60,8 @@ impl Inventory {
         for database in &records.databases {
             if let Some(server) = inventory.servers.iter_mut().find(|server| server.name == database.server) {
                 server.tenants.push(index.tenant(database));
+            } else if database.server.is_empty() {
+                inventory.lost_databases.push(index.tenant(database));
             }
         }
         inventory

@@ -12,6 +12,7 @@
 mod inventory;
 mod item;
 mod loss;
+mod remains;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -19,4 +20,5 @@ mod tests;
 pub use inventory::{Inventory, Volume};
 pub use item::{Deletion, Item};
 pub use loss::{Loss, Purge};
+pub use remains::{PeerData, hosts_with_remains, registration_of};
 pub use server::{Extent, Hosts, Replica, Server, host_of, members};

@@ -58,8 +58,27 @@ impl Inventory {
             }
         }
 
+        for database in self.databases_without_replicas(absent) {
+            let copy = database.last_good_copy(|host| absent.contains(host));
+            if copy.and_then(|copy| copy.host.as_deref()).is_some_and(|host| hosts.contains(host)) {
+                let description = format!("the newest copy of its lost database ({})", database.id);
+                losses.extend(self.losses_of(database, &description, Extent::Everything, &is_gone));
+            }
+        }
+
         losses.sort();
         losses
+    }
+
+    /// Returns the databases that only backups still have. A cache has no replicas either, but no data in its copies.
+    fn databases_without_replicas(&self, absent: &Hosts<'_>) -> Vec<&Item> {
+        let mut databases: Vec<&Item> = self.lost_databases.iter().collect();
+        for server in self.servers.iter().filter(|server| !server.replicas.is_empty()) {
+            if server.extent(|host| absent.contains(host)) == Some(Extent::Everything) {
+                databases.extend(&server.tenants);
+            }
+        }
+        databases
     }
 
     /// Returns the losses of a server's tenants if `extent` of the server's data is lost.
@@ -89,7 +108,8 @@ impl Inventory {
     /// Returns the app or resource with data on one of these hosts that was deleted first, and before `deleted_before`.
     pub fn oldest_purge(&self, hosts: &Hosts<'_>, deleted_before: GoTime) -> Option<Purge> {
         let mut deletions: Vec<&Deletion> = Vec::new();
-        for volume in self.volumes.iter().filter(|volume| hosts.contains(volume.host.as_str())) {
+        // A volume that a drain has left behind is no reason to purge its copy on another host.
+        for volume in self.volumes.iter().filter(|volume| !volume.is_retired && hosts.contains(volume.host.as_str())) {
             deletions.extend(&volume.item.deletion);
         }
         for server in &self.servers {

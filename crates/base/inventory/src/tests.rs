@@ -3,7 +3,7 @@
 use flynn_types::discoverd::Instance;
 use flynn_types::engine::ENGINES;
 use flynn_types::inventory::DataRecords;
-use flynn_types::sirenia::ClusterState;
+use flynn_types::sirenia::{ClusterState, DatabaseInfo, Role};
 use flynn_types::time::GoTime;
 use serde_json::{Value, json};
 
@@ -175,6 +175,8 @@ fn a_full_disk_purges_the_oldest_deletion_that_has_data_on_it() {
     records["databases"][0]["deleted_at"] = day(2).into();
     records["apps"][1]["deleted_at"] = day(4).into();
     add(&mut records, "volumes", web_volume("files", "c"));
+    add(&mut records, "volumes", web_volume("drained", "e"));
+    records["volumes"][4]["decommissioned_at"] = day(1).into();
     let inventory = inventory(records, "");
     let purge =
         |full, before| inventory.oldest_purge(&hosts(full), time(before)).map(|it| (it.object, it.losses.len()));
@@ -190,4 +192,37 @@ fn a_full_disk_purges_nothing_that_is_in_use() {
     add(&mut records, "volumes", web_volume("files", "a"));
 
     assert_eq!(inventory(records, "").oldest_purge(&hosts("a"), time(9)), None);
+}
+
+#[test]
+fn the_host_with_the_only_copy_of_a_lost_database_is_not_removed_silently() {
+    let mut records = with_server(SHARED, "abc");
+    add(&mut records, "copies", json!({ "item": "orders", "backup": "last", "created_at": day(1), "host": "d" }));
+    let expected = ["shop: the newest copy of its lost database (orders); no good copy remains"];
+
+    let before = inventory(records.clone(), "abc");
+    assert_eq!(extent(&before, "d", "ab"), None);
+    assert_eq!(lines(&before.loss(&hosts("d"), &hosts("abc"))), expected);
+
+    records["databases"][0]["server"] = "".into();
+    assert_eq!(lines(&inventory(records, "abc").loss(&hosts("d"), &hosts(""))), expected);
+}
+
+#[test]
+fn a_member_has_data_only_after_its_first_copy_and_all_of_it_only_after_catching_up() {
+    for (role, xlog, start, expected) in [
+        (Role::Sync, "", "2@0/03000000", PeerData::Unconfirmed),
+        (Role::Sync, "0", "2", PeerData::Unconfirmed),
+        (Role::Sync, "1@1/00000000", "2@0/03000000", PeerData::Outdated),
+        (Role::Sync, "2@0/02FFFFFF", "2@0/03000000", PeerData::Outdated),
+        (Role::Sync, "2@0/03000000", "2@0/03000000", PeerData::Current),
+        (Role::Sync, "2@10", "2@9", PeerData::Current),
+        (Role::Async, "3@10", "2@9", PeerData::Outdated),
+        (Role::Primary, "3", "2", PeerData::Current),
+        (Role::Deposed, "", "2", PeerData::Outdated),
+    ] {
+        let state = ClusterState { init_wal: start.to_owned(), ..ClusterState::default() };
+        let info = DatabaseInfo { running: true, user_exists: true, xlog: xlog.to_owned(), ..DatabaseInfo::default() };
+        assert_eq!(PeerData::of(role, &state, Some(&info)), expected, "{role} at {xlog}");
+    }
 }

@@ -23,13 +23,16 @@ volume_records AS (
     AND (state = 'created' OR state = 'destroyed' AND volume_id::text IN (SELECT item FROM copy_records))
 ),
 database_records AS (
-  SELECT r.resource_id AS id, coalesce(substring(external_id FROM '^/instances/([^/]+)/'), 'postgres') AS server,
+  SELECT r.resource_id AS id,
+    -- A database whose server was given up is in no server any more.
+    CASE WHEN r.resource_id IN (TABLE given_up) THEN ''
+      ELSE coalesce(substring(external_id FROM '^/instances/([^/]+)/'), 'postgres') END AS server,
     CASE WHEN r.deleted_at IS NULL
       THEN ARRAY(SELECT app_id FROM app_resources l WHERE l.resource_id = r.resource_id AND l.deleted_at IS NULL ORDER BY 1)
       ELSE ARRAY[d.app_id] END AS app_ids,
     CASE WHEN NOT d.is_part_of_app THEN d.deleted_at END AS deleted_at
   FROM resources r JOIN providers p USING (provider_id) LEFT JOIN deletions d ON d.id = r.resource_id
-  WHERE (r.deleted_at IS NULL OR d.id IS NOT NULL) AND r.resource_id NOT IN (TABLE given_up)
+  WHERE (r.deleted_at IS NULL OR d.id IS NOT NULL)
     AND (starts_with(external_id, '/instances/') OR p.url = 'http://postgres-api.discoverd/databases')
 )
 SELECT jsonb_build_object(

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use flynn_background::Lock;
 use flynn_core::{ApiState, volumes};
+use flynn_inventory::{PeerData, members, registration_of};
+use flynn_sirenia_client::Client as PeerClient;
 use flynn_store::{self as store, Error, HasUuid as _, ReleaseUuid, Result, invalid};
 use flynn_types::controller::App;
+use flynn_types::discoverd::Instance;
 use flynn_types::engine::InstanceName;
 use flynn_types::error::ApiError;
-use flynn_types::sirenia::ClusterState;
+use flynn_types::sirenia::{ClusterState, DatabaseInfo};
 use tokio::time::Instant;
 
 use crate::cluster::{self, discoverd};
@@ -30,7 +33,7 @@ pub(crate) async fn give_up(api: &ApiState, name: InstanceName) -> Result<()> {
     // A new resource must not start the instance in between.
     let mut sql = Lock::new(cluster::LOCK_CLASS, &name.to_string()).acquire(&api.pool).await?;
     let app = server::find_app(&mut sql, &name.to_string()).await?.ok_or(Error::NotFound)?;
-    check_no_member_runs(api, name).await?;
+    check_no_member_has_data(api, name).await?;
 
     // A peer that keeps running would remember the old generation, and refuse to be part of a new server.
     server::set_running(api, name, false).await?;
@@ -41,8 +44,8 @@ pub(crate) async fn give_up(api: &ApiState, name: InstanceName) -> Result<()> {
     server::start_empty(api, &mut sql, name, &app).await
 }
 
-/// Fails if a peer runs that has any of the instance's data.
-async fn check_no_member_runs(api: &ApiState, name: InstanceName) -> Result<()> {
+/// Only the operator can judge a peer whose database does not run, so `flynn-host` asks about such peers.
+async fn check_no_member_has_data(api: &ApiState, name: InstanceName) -> Result<()> {
     let discoverd = discoverd(api)?;
     let service = name.to_string();
 
@@ -51,12 +54,19 @@ async fn check_no_member_runs(api: &ApiState, name: InstanceName) -> Result<()> 
     let Some(state) = state.and_then(|revision| revision.value) else { return Ok(()) };
     let registered = discoverd.instances(&service).await.map_err(|err| ApiError::unavailable(err.to_string()))?;
 
-    let key = name.engine.id_key();
-    if state.members().any(|member| registered.iter().any(|peer| key.same(peer, member))) {
-        let text = format!("a peer of {name} still has its data: see `flynn-host status`");
-        return Err(ApiError::conflict(text).into());
+    for (role, member) in members(&state) {
+        let Some(peer) = registration_of(&name.engine.id_key(), member, &registered) else { continue };
+        if PeerData::of(role, &state, database_of(peer).await.as_ref()) != PeerData::Unconfirmed {
+            let text = format!("the {role} of {name} still has its data: see `flynn-host status`");
+            return Err(ApiError::conflict(text).into());
+        }
     }
     Ok(())
+}
+
+async fn database_of(peer: &Instance) -> Option<DatabaseInfo> {
+    let client = PeerClient::of(peer).ok()?;
+    tokio::time::timeout(server::STATUS_TIMEOUT, client.status()).await.ok()?.ok()?.database
 }
 
 async fn wait_until_stopped(api: &ApiState, app: &App) -> Result<()> {

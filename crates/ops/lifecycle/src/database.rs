@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use flynn_discoverd_client::Client as Discoverd;
+use flynn_inventory::{PeerData, host_of, registration_of};
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, DatabaseInfo, IdKey, Role};
@@ -28,6 +29,8 @@ pub(crate) struct Database {
     pub(crate) desired_peers: usize,
     /// The registered peers that have a role, in the order of replication.
     pub(crate) peers: Vec<Peer>,
+    /// The host of a former primary that runs, and waits to become an async.
+    pub(crate) deposed_host: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,6 +42,8 @@ pub(crate) struct Peer {
     pub(crate) is_ready: bool,
     /// It did not report in time, so neither its state nor that of its downstream is known.
     pub(crate) is_silent: bool,
+    /// `None` if it is silent.
+    pub(crate) data: Option<PeerData>,
     /// The end of its log in bytes.
     pub(crate) position: Option<u64>,
     pub(crate) instance: Instance,
@@ -59,12 +64,7 @@ impl Database {
         let mut chain = Vec::new();
         for (role, members) in roles {
             for member in members {
-                // A peer that has just restarted is registered twice. The newer instance is the live one.
-                let newest = instances
-                    .iter()
-                    .filter(|instance| key.same(instance, member))
-                    .max_by_key(|instance| instance.index);
-                chain.extend(newest.map(|instance| (role, instance.clone())));
+                chain.extend(registration_of(&key, member, &instances).map(|instance| (role, instance.clone())));
             }
         }
 
@@ -81,12 +81,15 @@ impl Database {
             };
             let position = info.as_ref().and_then(|info| parse_position(&info.xlog));
             let host = job.split('-').next().unwrap_or_default().to_owned();
-            peers.push(Peer { host, job, role, is_ready, is_silent: info.is_none(), position, instance });
+            let data = info.as_ref().map(|info| PeerData::of(role, &state, Some(info)));
+            peers.push(Peer { host, job, role, is_ready, is_silent: info.is_none(), data, position, instance });
         }
 
         // All jobs of a cache have the same, empty id.
         let is_cache = state.primary.as_ref().is_some_and(|peer| key.peer(peer).0 == uuid::Uuid::nil().to_string());
+        let deposed = state.deposed.iter().find_map(|member| registration_of(&key, member, &instances));
         Ok(Self {
+            deposed_host: deposed.map(|peer| host_of(peer).to_owned()),
             service: service.to_owned(),
             is_singleton: state.singleton,
             is_cache,
@@ -104,10 +107,22 @@ impl Database {
         has(Role::Primary) && (self.is_singleton || has(Role::Sync))
     }
 
-    /// Returns the best remaining peer if the others cannot take over by themselves: that needs a primary or a sync, and one more.
-    pub(crate) fn stranded_peer(&self) -> Option<&Peer> {
-        let best = self.peers.first().filter(|_| !self.is_singleton)?;
-        (best.role == Role::Async || self.peers.len() == 1).then_some(best)
+    /// Returns the first peer that has data, or that may have it.
+    pub(crate) fn best_peer(&self) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.data != Some(PeerData::Unconfirmed))
+    }
+
+    /// Returns the host of the best peer if the peers cannot continue by themselves. That takes the primary or a sync that has
+    /// caught up, and one more peer.
+    pub(crate) fn stranded_host(&self) -> Option<&str> {
+        if self.is_singleton {
+            return None;
+        }
+        let Some(best) = self.best_peer() else { return self.deposed_host.as_deref() };
+
+        let can_lead = best.role != Role::Async && best.data != Some(PeerData::Outdated);
+        let has_partner = self.peers.len() > 1 || self.deposed_host.is_some();
+        (!can_lead || !has_partner).then_some(&best.host)
     }
 
     pub(crate) fn ready_peers(&self) -> usize {

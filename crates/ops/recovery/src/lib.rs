@@ -20,6 +20,7 @@
 pub mod api;
 mod losses;
 mod lost_server;
+mod remains;
 mod steps;
 mod survivor;
 

@@ -2,125 +2,53 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use flynn_cluster_client::{Cluster, Host};
-use flynn_inventory::{Extent, Loss, Server, host_of, members};
+use flynn_inventory::{Extent, Loss, PeerData, Server};
 use flynn_lifecycle::Lifecycle;
 use flynn_types::discoverd::{Instance, ServiceMeta};
-use flynn_types::engine::PLATFORM_SERVER;
-use flynn_types::sirenia::{ClusterState, Role};
-use futures_util::future::join_all;
+use flynn_types::sirenia::ClusterState;
 use tokio::time::Instant;
 
+use crate::remains::{Remains, responding_hosts};
 use crate::steps::retry;
 
 /// The controller does not answer while the platform's own server takes no writes.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Even a busy host answers within this time.
-const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Includes the start of new peers. A large server needs longer, because its new sync first copies all data.
 const WRITES_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A primary, its sync and an async, each on a host of its own.
 const MIN_HOSTS_FOR_NEW_PEERS: usize = 3;
 
-/// A server as discovery shows it.
-struct Peers {
-    server: Server,
-    /// The index at which `state` was read.
-    index: u64,
-    /// Has no members if the server has no state.
-    state: ClusterState,
-    registered: Vec<Instance>,
-}
-
 /// A checked plan to make one peer the primary of a server that takes no writes.
 pub struct Promotion {
     cluster: Cluster,
-    peers: Peers,
+    peers: Remains,
     host: String,
+    data: PeerData,
+    force: bool,
 }
 
 /// A checked plan to replace a shared instance by an empty one.
 pub struct Abandonment {
     cluster: Cluster,
     server: Server,
-}
-
-impl Peers {
-    async fn observe(cluster: &Cluster, name: &str) -> anyhow::Result<Self> {
-        let unknown = || anyhow!("there is no database server {name:?}: see flynn-host status");
-        let server = Server::named(name).ok_or_else(unknown)?;
-
-        let revision = cluster.discoverd.document::<Option<ClusterState>>(name).read().await?;
-        let (index, state) = revision.map(|revision| (revision.index, revision.value)).unwrap_or_default();
-        let registered = cluster.discoverd.instances(name).await?;
-        Ok(Self { server, index, state: state.unwrap_or_default(), registered })
-    }
-
-    /// Returns the role and the present registration of each member that runs, those with the newest data first.
-    fn survivors(&self) -> Vec<(Role, &Instance)> {
-        let key = self.server.engine.id_key();
-        let mut survivors = Vec::new();
-        for (role, member) in members(&self.state) {
-            // A peer that has just restarted is registered twice. The newer instance is the live one.
-            let running = self.registered.iter().filter(|peer| key.same(peer, member)).max_by_key(|peer| peer.index);
-            survivors.extend(running.map(|peer| (role, peer)));
-        }
-        survivors
-    }
-
-    /// Returns the peer on this host, or the reason why promoting it would lose data for nothing.
-    fn candidate(&self, host: &str) -> anyhow::Result<&Instance> {
-        let name = &self.server.name;
-        let survivors = self.survivors();
-        let Some((best_role, best)) = survivors.first() else {
-            bail!("no peer of {name} runs with its data: start the hosts of its peers, or see flynn-host status");
-        };
-        ensure!(!self.state.singleton, "the peer on {} is the only peer of {name} already", host_of(best));
-
-        let has_writer = matches!(best_role, Role::Primary | Role::Sync);
-        ensure!(
-            !has_writer || survivors.len() == 1,
-            "{name} still has its {best_role} and another peer, which continue by themselves: see flynn -a {name} log"
-        );
-
-        let chosen = survivors.iter().find(|(_, peer)| host_of(peer) == host);
-        let (_, peer) = chosen.with_context(|| {
-            format!("no peer of {name} runs with its data on {host}, but the {best_role} runs on {}", host_of(best))
-        })?;
-        Ok(peer)
-    }
-
-    /// Fails unless the server can be given up without losing data that is still within reach.
-    fn check_lost(&self) -> anyhow::Result<()> {
-        let name = &self.server.name;
-        ensure!(
-            name != PLATFORM_SERVER,
-            "the cluster cannot work without {name}: use flynn-host bootstrap --from-backup"
-        );
-        ensure!(
-            !self.server.is_dedicated,
-            "{name} belongs to one resource: type flynn resource restore --replace for its app, and remove the old resource"
-        );
-        if let Some((role, peer)) = self.survivors().first() {
-            bail!("the {role} of {name} still runs with its data on {}: see flynn-host status", host_of(peer));
-        }
-        Ok(())
-    }
+    force: bool,
 }
 
 impl Promotion {
-    pub async fn plan(cluster: Cluster, name: &str, host: &str) -> anyhow::Result<Self> {
-        let peers = Peers::observe(&cluster, name).await?;
-        peers.candidate(host)?;
-        Ok(Self { cluster, peers, host: host.to_owned() })
+    /// With `force`, a peer may be promoted although it may be empty, or although a better peer may come back.
+    pub async fn plan(cluster: Cluster, name: &str, host: &str, force: bool) -> anyhow::Result<Self> {
+        let peers = Remains::observe(&cluster, name).await?;
+        let data = peers.candidate(host, force)?.data;
+        Ok(Self { cluster, peers, host: host.to_owned(), data, force })
     }
 
     /// Whether the peer may lack writes that the server has acknowledged.
     pub fn may_lose_writes(&self) -> bool {
         let server = Server::of_state(&self.peers.server.name, &self.peers.state);
-        server.is_none_or(|server| server.extent(|host| host != self.host).is_some())
+        self.data != PeerData::Current || server.is_none_or(|server| server.extent(|host| host != self.host).is_some())
     }
 
     /// Returns `None` while the controller does not answer.
@@ -133,13 +61,13 @@ impl Promotion {
         let name = &self.peers.server.name;
 
         // A missing peer may have returned while the operator was reading.
-        let current = Peers::observe(&self.cluster, name).await?;
-        let is_unchanged =
-            current.index == self.peers.index && current.survivors().len() == self.peers.survivors().len();
+        let current = Remains::observe(&self.cluster, name).await?;
+        let chosen = current.candidate(&self.host, self.force).context("nothing was changed")?;
+        let is_unchanged = current.index == self.peers.index && chosen.data == self.data;
         ensure!(is_unchanged, "nothing was changed, because the peers of {name} have changed: see flynn-host status");
 
         report(&format!("making the peer on {} the primary of {name}", self.host));
-        make_only_peer(&self.cluster, name, (current.index, &current.state), current.candidate(&self.host)?).await?;
+        make_only_peer(&self.cluster, name, (current.index, &current.state), &chosen.instance).await?;
 
         // If this command ends here, the daemons replace those peers once their hosts are lost or removed.
         let hosts = responding_hosts(&self.cluster).await?;
@@ -166,18 +94,23 @@ impl Promotion {
 }
 
 impl Abandonment {
-    pub async fn plan(cluster: Cluster, name: &str) -> anyhow::Result<Self> {
-        let peers = Peers::observe(&cluster, name).await?;
-        peers.check_lost()?;
-        Ok(Self { cluster, server: peers.server })
+    /// With `force`, the peers on hosts that are up are given up too, unless their databases run.
+    pub async fn plan(cluster: Cluster, name: &str, force: bool) -> anyhow::Result<Self> {
+        let peers = Remains::observe(&cluster, name).await?;
+        peers.check_lost(force)?;
+        Ok(Self { cluster, server: peers.server, force })
     }
 
     pub async fn losses(&self) -> anyhow::Result<Vec<Loss>> {
         list_losses(&self.cluster, &self.server.name, Extent::Everything).await
     }
 
-    /// Returns whether the new server takes writes by now. The controller checks again that no peer has returned.
+    /// Returns whether the new server takes writes by now.
     pub async fn run(&self) -> anyhow::Result<bool> {
+        // A host may have returned while the operator was reading.
+        let current = Remains::observe(&self.cluster, &self.server.name).await?;
+        current.check_lost(self.force).context("nothing was changed")?;
+
         match self.cluster.controller().await?.give_up_instance(&self.server.name).await {
             Err(err) if err.is_not_found() => bail!("the controller cannot do this yet: finish the update first"),
             result => result?,
@@ -212,15 +145,6 @@ async fn list_losses(cluster: &Cluster, name: &str, extent: Extent) -> anyhow::R
     Ok(inventory.losses_in(server, extent, &|id| hosts.iter().all(|host| host.id.as_str() != id)))
 }
 
-/// A dead host stays registered for some seconds longer than its peers do, so this asks each host.
-async fn responding_hosts(cluster: &Cluster) -> anyhow::Result<Vec<Host>> {
-    let probes = cluster.hosts().await?.into_iter().map(async |host| {
-        tokio::time::timeout(HOST_TIMEOUT, host.client.status()).await.ok()?.ok()?;
-        Some(host)
-    });
-    Ok(join_all(probes).await.into_iter().flatten().collect())
-}
-
 /// Returns whether the server takes writes in time.
 async fn wait_for_writes(cluster: &Cluster, server: &Server) -> bool {
     let lifecycle = Lifecycle::new(cluster.clone());
@@ -232,67 +156,4 @@ async fn wait_for_writes(cluster: &Cluster, server: &Server) -> bool {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn peer(host: char, id: char) -> Instance {
-        let meta = [("FLYNN_JOB_ID".to_owned(), format!("{host}-1")), ("POSTGRES_ID".to_owned(), id.to_string())];
-        Instance::new("tcp", "10.0.0.1:5432", meta.into())
-    }
-
-    /// The primary was on `a`, the sync on `b`, and the asyncs on `c` and `d`.
-    fn peers(name: &str, running: &str) -> Peers {
-        let [primary, sync, first, second] = ['a', 'b', 'c', 'd'].map(|host| peer(host, host));
-        let state = ClusterState {
-            primary: Some(primary),
-            sync: Some(sync),
-            asyncs: vec![first, second],
-            ..ClusterState::default()
-        };
-        let registered = running.chars().map(|host| peer(host, host)).collect();
-        Peers { server: Server::named(name).unwrap(), index: 1, state, registered }
-    }
-
-    #[test]
-    fn an_operator_promotes_only_a_peer_that_no_better_one_makes_needless() {
-        for (running, host, refusal) in [
-            ("c", "c", ""),
-            ("cd", "d", ""),
-            ("a", "a", ""),
-            ("b", "b", ""),
-            ("abcd", "c", "still has its primary and another peer"),
-            ("bc", "c", "still has its sync and another peer"),
-            ("c", "a", "but the async runs on c"),
-            ("", "c", "no peer of flynn-postgres-17 runs"),
-        ] {
-            let outcome = peers("flynn-postgres-17", running).candidate(host).map(|peer| host_of(peer).to_owned());
-            match outcome {
-                Ok(chosen) => assert_eq!((chosen.as_str(), refusal), (host, "")),
-                Err(err) => assert!(!refusal.is_empty() && err.to_string().contains(refusal), "{running}: {err}"),
-            }
-        }
-    }
-
-    #[test]
-    fn a_peer_on_an_empty_volume_is_not_promoted_and_prevents_no_new_start() {
-        let mut peers = peers("flynn-postgres-17", "");
-        peers.registered.push(peer('a', 'x'));
-
-        assert!(peers.candidate("a").is_err());
-        peers.check_lost().unwrap();
-    }
-
-    #[test]
-    fn an_operator_gives_up_only_a_shared_instance_without_survivors() {
-        for (name, running, refusal) in [
-            ("flynn-postgres-17", "d", "still runs with its data on d"),
-            ("flynn-postgres-17-0000000a", "", "flynn resource restore --replace"),
-            ("postgres", "", "--from-backup"),
-        ] {
-            assert!(peers(name, running).check_lost().unwrap_err().to_string().contains(refusal), "{name}");
-        }
-    }
 }

@@ -106,6 +106,9 @@ async fn a_lost_database_does_not_come_back_empty_with_its_app() {
     let controller = &company.controller;
     execute(&company, &format!("INSERT INTO lost_tenants VALUES ('{DATABASE}')")).await;
 
+    let inventory = Inventory::new(&controller.get("/inventory").await.json());
+    assert_eq!(inventory.lost_databases[0].id, DATABASE);
+
     // Any request to a server would fail, because this controller has no discovery.
     controller.delete("/apps/shop").await.empty();
     controller.post(&format!("/deleted/{}", company.shop.id), &Value::Null).await.json::<Value>();

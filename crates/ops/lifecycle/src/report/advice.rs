@@ -123,7 +123,7 @@ impl Report {
             };
             self.warn(format!("{service} has {} of {} peers", database.peers.len(), database.desired_peers), remedy);
         }
-        if service == POSTGRES && database.stranded_peer().is_some() {
+        if service == POSTGRES && database.stranded_host().is_some() {
             self.warn(format!("{POSTGRES} has too few peers to take writes"), remedy_for_outage(database));
         }
         // A cache has a single peer on purpose.
@@ -243,15 +243,14 @@ impl Report {
 
 fn remedy_for_outage(database: &Database) -> String {
     let name = &database.service;
-    if let Some(peer) = database.stranded_peer() {
+    if let Some(host) = database.stranded_host() {
         return format!(
-            "start the hosts of its other peers; if they are gone for good, type flynn-host database promote {name} {}",
-            peer.host
+            "start the hosts of its other peers; if they are gone for good, type flynn-host database promote {name} {host}"
         );
     }
 
     let look = format!("see flynn -a {name} ps and flynn -a {name} log");
-    if !database.peers.is_empty() || database.is_cache {
+    if database.best_peer().is_some() || database.is_cache {
         return look;
     }
     if InstanceName::parse(name).is_some_and(|instance| instance.dedicated.is_some()) {
@@ -309,6 +308,17 @@ mod tests {
 
             assert!(report.warnings[0].remedy.ends_with(expected), "{:?}", report.warnings);
         }
+    }
+
+    #[test]
+    fn peers_that_were_still_copying_leave_only_a_former_primary_or_the_backups() {
+        let copying = |role| Peer { role, data: Some(flynn_inventory::PeerData::Unconfirmed), ..Peer::default() };
+        let peers = vec![copying(Role::Sync), copying(Role::Async)];
+        let mut database = Database { service: "flynn-postgres-17".into(), peers, ..Database::default() };
+        assert!(remedy_for_outage(&database).ends_with("give-up flynn-postgres-17"));
+
+        database.deposed_host = Some("d".into());
+        assert!(remedy_for_outage(&database).ends_with("promote flynn-postgres-17 d"));
     }
 
     #[test]
