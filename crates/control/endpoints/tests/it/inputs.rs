@@ -132,6 +132,7 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             "/notification-channels".into(),
             json!({ "kind": "slack", "target": "https://example.com" }),
         ),
+        ("post", "/log-replays", "/log-replays".into(), json!({})),
         ("put", "/backup-settings", "/backup-settings".into(), json!({})),
         ("put", "/notification-settings", "/notification-settings".into(), json!({})),
         ("put", "/teams/{team}/quota", "/teams/default/quota".into(), json!({})),
@@ -313,7 +314,9 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 26] = [
+const BODILESS: [&str; 28] = [
+    "/instances/{name}/give-up",
+    "/volumes/{id}/decommission",
     "/backups",
     "/deleted/{id}",
     "/saved-volumes/copy",
