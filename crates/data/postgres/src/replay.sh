@@ -51,7 +51,8 @@ if [ -z "${TENANTS:-}" ]; then
   exit
 fi
 for tenant in $TENANTS; do
-  if dump "${tenant%:*}" "${tenant#*:}" >tenant.dump 2>tenant.log; then
+  # In a file, pg_dump would record offsets that count the header too.
+  if dump "${tenant%:*}" "${tenant#*:}" 2>tenant.log | cat >tenant.dump; then
     echo "dump $(stat --format=%s tenant.dump)"
     cat tenant.dump
   else

@@ -253,7 +253,7 @@ fn pretend_that_trial_replays_have_failed(shop: &Repository<'_>) {
     for server in SERVERS {
         psql(shop, "controller", &format!("INSERT INTO replay_proofs VALUES ('{server}', now(), 'no room')"));
     }
-    assert_eq!(shop.run("flynn backup | grep -c 'failed its trial replay: no room'"), "2\n");
+    assert_eq!(shop.run("flynn backup 2>&1 | grep -c 'failed its trial replay: no room'"), "2\n");
 }
 
 mod slow {
@@ -276,7 +276,7 @@ mod slow {
             output.contains("of notes (unproven)") && output.matches("Left out: a good copy").count() == 1,
             "{output}"
         );
-        wait_for_output(&shop, "sleep 1; flynn backup | grep 'trial replay'", "");
+        wait_for_output(&shop, "sleep 1; flynn backup 2>&1 | grep 'trial replay'", "");
 
         shop.run(&format!("{MYSQL} 'INSERT INTO orders SELECT seq FROM seq_101_to_110'"));
         write_rows(&shop, 115);
