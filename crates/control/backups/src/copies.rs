@@ -179,9 +179,13 @@ pub(crate) async fn set_contents(
     Ok(())
 }
 
-pub(crate) async fn set_snapshot(sql: &mut PgConnection, name: FileName<'_>, snapshot: &Snapshot) -> Result<()> {
+pub(crate) async fn set_snapshot(
+    sql: &mut PgConnection,
+    name: FileName<'_>,
+    snapshot: Option<&Snapshot>,
+) -> Result<()> {
     let update = sqlx::query("UPDATE backup_copies SET snapshot = $3 WHERE backup_id = $1 AND item = $2::uuid");
-    update.bind(name.backup).bind(name.item).bind(Json(snapshot)).execute(sql).await?;
+    update.bind(name.backup).bind(name.item).bind(snapshot.map(Json)).execute(sql).await?;
     Ok(())
 }
 

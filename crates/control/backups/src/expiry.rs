@@ -12,7 +12,7 @@ use crate::copies::{self, StoredCopy};
 use crate::items::Listing;
 use crate::location::NO_ROOM;
 use crate::retention::{self, History};
-use crate::{large_volumes, queries};
+use crate::{large_volumes, queries, schedule};
 
 pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let settings = queries::plan(&mut *api.sql().await?).await?.settings;
@@ -28,9 +28,12 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let histories = by_item.iter().map(|(item, copies)| (*item, history(copies))).collect();
     let expired = retention::expired(&histories, &settings, Utc::now());
 
+    // A prune can take long, so it waits until after the backup.
+    let may_prune = !schedule::is_backup_waiting(api).await?;
+
     let mut broken_places = BTreeSet::new();
     let mut by_repository: BTreeMap<&str, Vec<&StoredCopy>> = BTreeMap::new();
-    for copy in all.iter().filter(|copy| copy.owns_its_file()) {
+    for copy in all.iter().filter(|copy| copy.owns_its_file() && (may_prune || copy.snapshot.is_none())) {
         let BackupCopy { item, backup, state, .. } = &copy.summary;
         let is_expired = expired.contains(&(item, backup));
         if !is_expired && (*state != CopyState::Failed || copy.place.is_none()) {
@@ -61,6 +64,9 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
 
     // The files of these copies are gone, so no bootstrap chooses them any more. Their rows stay until their data is gone too.
     for (repository, removed) in by_repository {
+        if schedule::is_backup_waiting(api).await? {
+            break;
+        }
         if let Err(err) = Box::pin(large_volumes::forget(api, &removed, &all)).await {
             warn!(repository, err = err.message(), "cannot delete old snapshots: trying again after the next backup");
             continue;

@@ -6,15 +6,14 @@
 use std::time::Duration;
 
 use flynn_core::ApiState;
-use flynn_core::hosts::Host;
 use flynn_destination::names;
 use flynn_destination::restic::{Repository, Snapshot, Task};
 use flynn_destination::streams::Chunks;
+use flynn_instances::Watched;
 use flynn_store::Result;
 use flynn_types::backup::Destination;
 use flynn_types::controller::App;
 use flynn_types::resource::{ResourceType, parse_value};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::warn;
 
 use crate::copies::{self, StoredCopy};
@@ -30,20 +29,16 @@ const THRESHOLD_META: &str = "backup.large-volume-size";
 /// and a scratch volume each night, and a tar file is easier to open.
 const DEFAULT_THRESHOLD_BYTES: u64 = 1 << 30;
 /// The next backup waits meanwhile.
-const PRUNE_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The error of each copy in a damaged repository begins with these words.
 const DAMAGED: &str = "its repository is damaged, so some files may not restore";
-
-/// Two scratch copies would each count on the same free space.
-static SCRATCH_COPIES: Semaphore = Semaphore::const_new(1);
 
 /// The repository into which one backup saves a large volume.
 pub(crate) struct Target {
     repository: Repository,
     /// Has no id yet.
     snapshot: Snapshot,
-    host: Host,
-    _permit: SemaphorePermit<'static>,
+    is_new: bool,
 }
 
 fn threshold_bytes(app: &App) -> u64 {
@@ -69,60 +64,103 @@ fn repository_to_continue<'a>(copies: &'a [StoredCopy], destination: &Destinatio
     (is_same_place && !newest.summary.error.starts_with(DAMAGED)).then_some(&snapshot.repository)
 }
 
+/// Returns the room that the item's files take, if the item is a large volume.
+pub(crate) async fn size_if_large(api: &ApiState, item: &Item, place: &BackupLocation) -> Result<Option<u64>> {
+    let (BackupLocation::Bucket(destination), Some(app)) = (place, item.app_of_volume()) else { return Ok(None) };
+    let Some(files_bytes) = item.files_bytes(api).await else { return Ok(None) };
+
+    let earlier = copies::list(&mut *api.sql().await?, Some(std::slice::from_ref(&item.listed.id))).await?;
+    let has_repository = repository_to_continue(&earlier, destination).is_some();
+    Ok(is_large(files_bytes, threshold_bytes(app), has_repository).then_some(files_bytes))
+}
+
 impl Target {
-    /// Returns `None` if the item gets a file of its own instead.
+    /// Returns `None` if restic cannot be used, so that the volume gets a file of its own instead.
     pub(crate) async fn prepare(
         api: &ApiState,
         backup: &str,
-        item: &Item,
-        place: &BackupLocation,
+        item: &str,
+        destination: &Destination,
+        files_bytes: u64,
     ) -> Result<Option<Self>> {
-        let (BackupLocation::Bucket(destination), Some(app)) = (place, item.app_of_volume()) else { return Ok(None) };
-        let Some(files_bytes) = item.files_bytes(api).await else { return Ok(None) };
-
-        let id = &item.listed.id;
-        let earlier = copies::list(&mut *api.sql().await?, Some(std::slice::from_ref(id))).await?;
-        let mut continued = repository_to_continue(&earlier, destination);
-        if !is_large(files_bytes, threshold_bytes(app), continued.is_some()) {
-            return Ok(None);
-        }
-
-        let permit = SCRATCH_COPIES.acquire().await.map_err(std::io::Error::other)?;
-        let Some(host) = restic_job::host_with_room(api, files_bytes).await? else {
-            warn!(
-                volume = id,
-                files_bytes, "no host has room for a scratch copy of a large volume: uploading all of it"
-            );
-            return Ok(None);
+        let name = FileName::of_copy(backup, item);
+        let target = match Box::pin(Self::choose(api, backup, item, destination, files_bytes)).await {
+            Ok(target) => target,
+            Err(err) => {
+                warn!(volume = item, err = err.message(), "cannot use restic: uploading the whole volume");
+                return Ok(None);
+            }
         };
 
+        copies::set_snapshot(&mut *api.sql().await?, name, Some(&target.snapshot)).await?;
+        if target.is_new
+            && let Err(err) = Box::pin(restic_job::run(api, &target.repository, Task::Create)).await
+        {
+            target.give_up(api, name, &err.message()).await?;
+            return Ok(None);
+        }
+        Ok(Some(target))
+    }
+
+    async fn choose(
+        api: &ApiState,
+        backup: &str,
+        item: &str,
+        destination: &Destination,
+        files_bytes: u64,
+    ) -> Result<Self> {
+        if restic_job::host_with_room(api, files_bytes).await?.is_none() {
+            return Err(failure(format!("no host has room for a scratch copy of {} MB", files_bytes >> 20)));
+        }
+
+        let earlier = copies::list(&mut *api.sql().await?, Some(&[item.to_owned()])).await?;
+        let mut continued = repository_to_continue(&earlier, destination);
         if let Some(folder) = continued {
             let repository = Repository::open(destination, folder)?;
             let report = restic_job::run(api, &repository, Task::Prepare).await?;
             if let Some(damage) = report.damage() {
-                record_damage(api, id, folder, damage).await?;
+                record_damage(api, item, folder, damage).await?;
                 continued = None;
             }
         }
 
-        let folder = continued.map_or_else(|| names::repository(backup, id), str::to_owned);
+        let folder = continued.map_or_else(|| names::repository(backup, item), str::to_owned);
+        let repository = Repository::open(destination, &folder)?;
         let snapshot = Snapshot { repository: folder, files_bytes, ..Snapshot::default() };
-        copies::set_snapshot(&mut *api.sql().await?, FileName::of_copy(backup, id), &snapshot).await?;
-
-        let repository = Repository::open(destination, &snapshot.repository)?;
-        if continued.is_none() {
-            restic_job::run(api, &repository, Task::Create).await?;
-        }
-        Ok(Some(Self { repository, snapshot, host, _permit: permit }))
+        Ok(Self { repository, snapshot, is_new: continued.is_none() })
     }
 
     /// Returns the new snapshot, and the bytes that were uploaded for it.
-    pub(crate) async fn save(&self, api: &ApiState, name: FileName<'_>, tar: Chunks) -> Result<(Snapshot, u64)> {
-        let report = restic_job::save(api, &self.host, &self.repository, name.backup, tar).await?;
+    ///
+    /// Returns `None` if restic has failed, after which this target is of no use. Fails if the volume could not be read.
+    pub(crate) async fn save(
+        &self,
+        api: &ApiState,
+        name: FileName<'_>,
+        tar: Chunks,
+    ) -> Result<Option<(Snapshot, u64)>> {
+        let (tar, source) = Watched::of(tar);
+        let saved = restic_job::save(api, &self.repository, name.backup, tar, self.snapshot.files_bytes).await;
+        source.explain(Ok(()))?;
 
-        let snapshot = Snapshot { id: report.snapshot_id()?, ..self.snapshot.clone() };
-        copies::set_snapshot(&mut *api.sql().await?, name, &snapshot).await?;
-        Ok((snapshot, report.uploaded_bytes))
+        let (id, uploaded_bytes) = match saved.and_then(|report| Ok((report.snapshot_id()?, report.uploaded_bytes))) {
+            Ok(saved) => saved,
+            Err(err) => return self.give_up(api, name, &err.message()).await.map(|()| None),
+        };
+        let snapshot = Snapshot { id, ..self.snapshot.clone() };
+        copies::set_snapshot(&mut *api.sql().await?, name, Some(&snapshot)).await?;
+        Ok(Some((snapshot, uploaded_bytes)))
+    }
+
+    /// The remains in an older repository go with its next prune.
+    async fn give_up(&self, api: &ApiState, name: FileName<'_>, reason: &str) -> Result<()> {
+        warn!(volume = name.item, err = reason, "cannot use restic: uploading the whole volume");
+        if self.is_new
+            && let Err(err) = self.repository.delete().await
+        {
+            warn!(repository = self.snapshot.repository, %err, "cannot delete an unused repository");
+        }
+        copies::set_snapshot(&mut *api.sql().await?, name, None).await
     }
 }
 
@@ -166,7 +204,7 @@ pub(crate) async fn forget(api: &ApiState, removed: &[&StoredCopy], all: &[Store
 
     let pruning =
         tokio::time::timeout(PRUNE_TIMEOUT, Box::pin(restic_job::run(api, &repository, Task::Forget { backups })));
-    let report = pruning.await.map_err(|_| failure("pruning took more than 2 hours"))??;
+    let report = pruning.await.map_err(|_| failure("pruning took more than an hour"))??;
     if let Some(damage) = report.damage() {
         // Another attempt would fail too. The data goes with the repository's last copy.
         warn!(repository = snapshot.repository, damage, "cannot prune a repository");

@@ -1,13 +1,18 @@
 //! Runs restic in a one-off job of the controller's release. The job's memory and scratch volume then cannot harm the controller.
 
+use std::time::Duration;
+
 use flynn_core::hosts::{self, Host};
 use flynn_core::{ApiState, jobs};
 use flynn_destination::restic::{Report, Repository, Session, Snapshot, Task};
-use flynn_destination::streams::Chunks;
+use flynn_destination::streams::{self, Chunks};
 use flynn_store::Result;
 use flynn_types::backup::Destination;
 use flynn_types::controller::{NewJob, Volume};
 use flynn_types::resource::{Resource, ResourceType, Resources};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::failure::failure;
 use crate::job;
@@ -19,11 +24,18 @@ const RESTORE_PARENT: &str = "/restore";
 /// restic keeps an index with about 100 bytes for each file and each megabyte, and whole directories while it reads them.
 const MEMORY: Resource = Resource { request: Some(256 << 20), limit: Some(2 << 30) };
 
+/// A host needs a moment to delete the scratch volume of a job that has failed.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(60);
+const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Two scratch copies that grow at the same time would each count on the same free space.
+static GROWING_COPIES: Semaphore = Semaphore::const_new(1);
+
 /// Returns the host with the most room, if a scratch copy of this size leaves a tenth of its disk free.
 pub(crate) async fn host_with_room(api: &ApiState, files_bytes: u64) -> Result<Option<Host>> {
     let space = hosts::disk_space(api).await?;
     let mut rooms = Vec::new();
-    for host in hosts::all(api).await? {
+    for host in hosts::all(api).await?.into_iter().filter(|host| !host.is_draining) {
         rooms.extend(space.get(&host.id).map(|disk| (disk.spare(), host)));
     }
 
@@ -31,22 +43,38 @@ pub(crate) async fn host_with_room(api: &ApiState, files_bytes: u64) -> Result<O
     Ok(best.filter(|(spare_bytes, _)| *spare_bytes >= files_bytes).map(|(_, host)| host))
 }
 
+async fn wait_for_room(api: &ApiState, files_bytes: u64) -> Result<Host> {
+    let deadline = Instant::now() + ROOM_TIMEOUT;
+    loop {
+        if let Some(host) = host_with_room(api, files_bytes).await? {
+            return Ok(host);
+        }
+        if Instant::now() > deadline {
+            return Err(failure(format!("no host has room for a scratch copy of {} MB", files_bytes >> 20)));
+        }
+        tokio::time::sleep(ROOM_POLL_INTERVAL).await;
+    }
+}
+
 /// Runs a task that needs no room for files.
 pub(crate) async fn run(api: &ApiState, repository: &Repository, task: Task) -> Result<Report> {
-    let host = host_with_room(api, 0).await?.ok_or_else(|| failure("no host answers"))?;
+    let host = host_with_room(api, 0).await?.ok_or_else(|| failure("no host takes jobs"))?;
     let (session, output) = start(api, &host, repository, task, None, Vec::new()).await?;
     Ok(session.report(output).await?)
 }
 
 pub(crate) async fn save(
     api: &ApiState,
-    host: &Host,
     repository: &Repository,
     backup: &str,
     tar: Chunks,
+    files_bytes: u64,
 ) -> Result<Report> {
+    let _permit = GROWING_COPIES.acquire().await.map_err(std::io::Error::other)?;
+    let host = wait_for_room(api, files_bytes).await?;
+
     let task = Task::Save { backup: backup.to_owned() };
-    let (session, output) = start(api, host, repository, task, Some(tar), Vec::new()).await?;
+    let (session, output) = start(api, &host, repository, task, Some(tar), Vec::new()).await?;
     Ok(session.report(output).await?)
 }
 
@@ -67,15 +95,22 @@ pub(crate) async fn restore(
 }
 
 /// Returns the files as a tar file. Its first byte comes only once all files are on a scratch volume.
-pub(crate) async fn export(api: &ApiState, snapshot: &Snapshot, destination: &Destination) -> Result<Chunks> {
-    let Some(host) = host_with_room(api, snapshot.files_bytes).await? else {
-        return Err(failure(format!("no host has room for a scratch copy of {} MB", snapshot.files_bytes >> 20)));
-    };
-    let repository = Repository::open(destination, &snapshot.repository)?;
+pub(crate) fn export(api: &ApiState, snapshot: &Snapshot, destination: &Destination) -> Chunks {
+    let fetching = Box::pin(fetch(api.clone(), snapshot.clone(), destination.clone()));
+    stream::once(fetching).map_err(std::io::Error::from).try_flatten().boxed()
+}
 
-    let task = Task::Export { snapshot: snapshot.id.clone() };
-    let (session, output) = start(api, &host, &repository, task, None, Vec::new()).await?;
-    Ok(session.stream(output))
+/// Returns once the scratch copy is complete, so that a slow client keeps no backup waiting.
+async fn fetch(api: ApiState, snapshot: Snapshot, destination: Destination) -> Result<Chunks> {
+    let _permit = GROWING_COPIES.acquire().await.map_err(std::io::Error::other)?;
+    let host = wait_for_room(&api, snapshot.files_bytes).await?;
+
+    let repository = Repository::open(&destination, &snapshot.repository)?;
+    let (session, output) =
+        start(&api, &host, &repository, Task::Export { snapshot: snapshot.id }, None, Vec::new()).await?;
+    let mut tar = session.stream(output).fuse();
+    let first = tar.try_next().await?.unwrap_or_default();
+    Ok(streams::from_bytes(first).chain(tar).boxed())
 }
 
 async fn start(

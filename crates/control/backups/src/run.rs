@@ -46,6 +46,13 @@ struct Written<'a> {
     contents: Contents,
 }
 
+/// The result of an item's turn in one of the lanes.
+enum FirstPass<'a> {
+    Saved(Option<Box<Written<'a>>>),
+    /// A large volume, with the room that its files take.
+    Postponed(&'a Item, u64),
+}
+
 /// Fails if the platform's copy is not good. The items record their own results.
 ///
 /// `outcome` is the backup's final state if this function ends now.
@@ -76,8 +83,7 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
     }
 
     let items = run.items_to_save().await?;
-    let saving: Vec<_> = items.iter().map(|item| run.save_item(item).boxed()).collect();
-    let written: Vec<_> = stream::iter(saving).buffer_unordered(MAX_CONCURRENT_ITEMS).try_collect().await?;
+    let written = run.save_items(&items).boxed().await?;
 
     let mut platform = platform.map_err(failure);
     if let Ok(contents) = &platform {
@@ -88,7 +94,7 @@ pub(crate) async fn make(api: &ApiState, record: &Record, outcome: &mut BackupSt
         // A lost cluster can come back from here on, however long the other proofs take.
         platform = run.place.mark_good(id).await.and(platform);
     }
-    run.prove_items(written.into_iter().flatten().collect()).boxed().await?;
+    run.prove_items(written).boxed().await?;
 
     platform?;
     *outcome = BackupState::Good;
@@ -111,10 +117,7 @@ pub(crate) async fn make_interim(
 
     let mut items = run.items_to_save().await?;
     items.retain(|item| !known.contains(&item.listed.id));
-    let mut written = Vec::new();
-    for item in &items {
-        written.extend(run.save_item(item).boxed().await?);
-    }
+    let written = run.save_items(&items).boxed().await?;
 
     let marking = async {
         let copies = copies::list(&mut *api.sql().await?, None).await?.into_iter().map(|copy| copy.summary);
@@ -163,14 +166,36 @@ impl Run<'_> {
         FileName::of_copy(&self.backup.id, &item.listed.id)
     }
 
+    /// Large volumes come last and one at a time, so they delay no other item, and each has the whole timeout.
+    async fn save_items<'a>(&self, items: &'a [Item]) -> Result<Vec<Written<'a>>> {
+        let saving: Vec<_> = items.iter().map(|item| self.save_unless_large(item).boxed()).collect();
+        let results: Vec<_> = stream::iter(saving).buffer_unordered(MAX_CONCURRENT_ITEMS).try_collect().await?;
+
+        let mut written = Vec::new();
+        for result in results {
+            match result {
+                FirstPass::Saved(copy) => written.extend(copy.map(|copy| *copy)),
+                FirstPass::Postponed(item, bytes) => written.extend(self.save_item(item, Some(bytes)).boxed().await?),
+            }
+        }
+        Ok(written)
+    }
+
+    async fn save_unless_large<'a>(&self, item: &'a Item) -> Result<FirstPass<'a>> {
+        Ok(match large_volumes::size_if_large(self.api, item, &self.place).boxed().await? {
+            Some(bytes) => FirstPass::Postponed(item, bytes),
+            None => FirstPass::Saved(self.save_item(item, None).boxed().await?.map(Box::new)),
+        })
+    }
+
     /// Returns `None` if there is nothing to prove. Fails only if the result cannot be recorded.
-    async fn save_item<'a>(&self, item: &'a Item) -> Result<Option<Written<'a>>> {
+    async fn save_item<'a>(&self, item: &'a Item, large_bytes: Option<u64>) -> Result<Option<Written<'a>>> {
         if archive::was_deleted(self.api, &item.listed).await? {
             return Ok(None);
         }
         copies::begin(&mut *self.api.sql().await?, self.backup, &item.listed, &self.place).await?;
 
-        let writing = tokio::time::timeout(ITEM_TIMEOUT, self.write_best_copy(item).boxed());
+        let writing = tokio::time::timeout(ITEM_TIMEOUT, self.write_best_copy(item, large_bytes).boxed());
         match writing.await.unwrap_or_else(|_| Err(failure("it took more than 12 hours"))) {
             Ok((contents, None)) => {
                 self.record(item, CopyState::Stored, "").await?;
@@ -183,7 +208,7 @@ impl Run<'_> {
     }
 
     /// Returns the contents of the copy, and what is uncertain about it.
-    async fn write_best_copy(&self, item: &Item) -> Result<(Contents, Option<String>)> {
+    async fn write_best_copy(&self, item: &Item, large_bytes: Option<u64>) -> Result<(Contents, Option<String>)> {
         if item.is_half_restored {
             return Err(failure("the restore of its app is unfinished: repeat `flynn cluster restore`"));
         }
@@ -194,10 +219,14 @@ impl Run<'_> {
             return Ok((self.write_copy(item, Precision::Exact).await?, None));
         }
 
-        let target = Target::prepare(self.api, &self.backup.id, item, &self.place).boxed().await?;
+        let mut target = None;
+        if let (Some(bytes), BackupLocation::Bucket(destination)) = (large_bytes, &self.place) {
+            target = Target::prepare(self.api, &self.backup.id, &item.listed.id, destination, bytes).boxed().await?;
+        }
+
         let mut reason = String::new();
         for _ in 0..MAX_EXACT_ATTEMPTS {
-            match self.write_volume(item, target.as_ref(), Precision::Exact).boxed().await {
+            match self.write_volume(item, &mut target, Precision::Exact).boxed().await {
                 Ok(contents) => return Ok((contents, None)),
                 Err(err) => reason = err.message(),
             }
@@ -208,15 +237,19 @@ impl Run<'_> {
 
         // The mark comes first, so that no interruption can leave this copy without it.
         self.place.mark_unproven(&self.backup.id, &item.listed.id).await?;
-        let contents = self.write_volume(item, target.as_ref(), Precision::BestEffort).boxed().await?;
+        let contents = self.write_volume(item, &mut target, Precision::BestEffort).boxed().await?;
         Ok((contents, Some(format!("its files may be from different moments: {reason}"))))
     }
 
-    /// Only a large volume has a `target`. The size of its copy is what this backup has added to the repository.
-    async fn write_volume(&self, item: &Item, target: Option<&Target>, precision: Precision) -> Result<Contents> {
-        let Some(target) = target else { return self.write_copy(item, precision).await };
+    /// Only a large volume has a `target`, and loses it if restic fails. The size of its copy is what this backup has uploaded.
+    async fn write_volume(&self, item: &Item, target: &mut Option<Target>, precision: Precision) -> Result<Contents> {
+        let Some(repository) = target else { return self.write_copy(item, precision).boxed().await };
         let ItemData { contents, data } = item.read(self.api, precision, VolumeFormat::PlainTar).await?;
-        let (snapshot, uploaded_bytes) = target.save(self.api, self.name_of(item), data).await?;
+        let Some((snapshot, uploaded_bytes)) = repository.save(self.api, self.name_of(item), data).boxed().await?
+        else {
+            *target = None;
+            return self.write_copy(item, precision).boxed().await;
+        };
 
         let size = self.place.write(self.api, self.name_of(item), snapshot.to_archive(&contents), 0).await?;
         copies::set_contents(&mut *self.api.sql().await?, self.name_of(item), &contents, size + uploaded_bytes).await?;

@@ -59,6 +59,12 @@ async fn look(api: &ApiState) -> Result<(Vec<Record>, bool)> {
     Ok((records, is_retry_due || next <= Utc::now()))
 }
 
+/// Returns whether a backup should start now.
+pub(crate) async fn is_backup_waiting(api: &ApiState) -> Result<bool> {
+    let (records, is_due) = look(api).await?;
+    Ok(is_due || records.iter().any(|record| record.backup.state == BackupState::Waiting))
+}
+
 async fn interim_history(api: &ApiState, records: &[Record]) -> Result<Option<interim::History>> {
     let sql = &mut *api.sql().await?;
     let plan = queries::plan(sql).await?;

@@ -179,7 +179,7 @@ async fn open_best(
         // A download must restore without the bucket.
         let mut item = unpack(&copy, file).await?;
         if let Some((snapshot, destination)) = copy.snapshot_in_bucket() {
-            item.data = streams::compress(Box::pin(restic_job::export(&api, snapshot, destination)).await?);
+            item.data = streams::compress(restic_job::export(&api, snapshot, destination));
         }
         return Ok(Some((chosen, item)));
     }

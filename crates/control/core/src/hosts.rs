@@ -28,6 +28,8 @@ pub struct Host {
     pub id: String,
     pub addr: String,
     pub tags: BTreeMap<String, String>,
+    /// Such a host refuses new jobs.
+    pub is_draining: bool,
     pub client: Client,
 }
 
@@ -50,7 +52,14 @@ fn host(instance: &Instance, key: Option<&str>) -> Option<Host> {
     let id = instance.meta.get("id")?.clone();
     let client = Client::new(&format!("http://{}", instance.addr), key).ok()?;
     let tag = |(key, value): (&String, &String)| Some((key.strip_prefix("tag:")?.to_owned(), value.clone()));
-    Some(Host { id, addr: instance.addr.clone(), tags: instance.meta.iter().filter_map(tag).collect(), client })
+    let is_draining = instance.meta.get("drain").is_some_and(|value| value == "true");
+    Some(Host {
+        id,
+        addr: instance.addr.clone(),
+        tags: instance.meta.iter().filter_map(tag).collect(),
+        is_draining,
+        client,
+    })
 }
 
 /// The host with this id.

@@ -283,7 +283,12 @@ impl JobPlan {
             is_shell: false,
             disarmed: false,
         };
-        host.client.add_job(&job).await.map_err(host_error)?;
+        if let Err(err) = host.client.add_job(&job).await {
+            for binding in job.config.volumes.iter().filter(|binding| binding.delete_on_stop) {
+                let _ = host.client.destroy_volume(&binding.volume).await; // a job that has started deletes it itself
+            }
+            return Err(host_error(err));
+        }
         if let Some((_, receiver)) = &mut connection {
             wait_until_running(receiver).await?;
         }

@@ -97,7 +97,8 @@ export_tar() {
 forget() {
   reporting_damage unlock
   reporting_damage forget --unsafe-allow-remove-all "${@/#/--tag=}"
-  reporting_damage prune
+  # The next backup waits meanwhile, and a later prune does the rest.
+  reporting_damage prune --max-repack-size 5G
 }
 
 "$@"

@@ -71,7 +71,7 @@ async fn volumes_of_job(api: &ApiState, app: &App, saved: &SavedVolume) -> Resul
     Ok(volumes)
 }
 
-/// Prefers the host of the job's other volumes, then one that its tags allow, and spreads the jobs of an app.
+/// Avoids draining hosts. Prefers the host of the job's other volumes, then one that its tags allow, and spreads the jobs of an app.
 async fn choose_host(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<Host> {
     let of_job = volumes_of_job(api, app, saved).await?;
     let of_app = managed(&mut *api.sql().await?, app).await?;
@@ -81,7 +81,7 @@ async fn choose_host(api: &ApiState, app: &App, saved: &SavedVolume) -> Result<H
         let mut tags = saved.host_tags.split(',').filter_map(|tag| tag.split_once('='));
         let has_tags = tags.all(|(name, value)| host.tags.get(name).is_some_and(|own| own == value));
         let has_sibling = of_app.iter().any(|it| it.host_id == host.id && it.owner().is_some());
-        (of_job.iter().any(|it| it.host_id == host.id), has_tags, !has_sibling, space[&host.id].free)
+        (!host.is_draining, of_job.iter().any(|it| it.host_id == host.id), has_tags, !has_sibling, space[&host.id].free)
     });
     Ok(best.ok_or_else(|| ApiError::unavailable("no host answers"))?)
 }

@@ -92,6 +92,7 @@ mod slow {
     use std::io::Write as _;
 
     use flynn_scenarios::{Node, block_on};
+    use flynn_types::host::JobStatus;
     use http::Method;
     use serde_json::Value;
 
@@ -187,20 +188,36 @@ mod slow {
         assert_eq!(objects(shop, credentials, "/config").len(), 2);
     }
 
+    fn find_job(platform: &Platform, words: [&str; 2]) -> Result<String, String> {
+        let host = Node::of(platform.cluster.host(0)).api();
+        let jobs = block_on(host.jobs(true)).map_err(|err| err.to_string())?.into_values();
+        let mut running = jobs.filter(|it| it.status == JobStatus::Running);
+        let job = running.find(|it| words.iter().all(|word| it.job.config.args.iter().any(|arg| arg == word)));
+        job.map(|it| it.job.id).ok_or_else(|| format!("no job runs {words:?}"))
+    }
+
+    /// Returns the id of restic's job.
+    fn back_up_until_restic_saves(platform: &Platform) -> String {
+        platform.call(Method::POST, "/backups", Value::Null).unwrap();
+        wait_until(CHANGE_TIMEOUT, "restic saves", || find_job(platform, ["restic-job", "save"])).unwrap()
+    }
+
+    fn the_volume_is_uploaded_whole_if_restic_dies(platform: &Platform, shell: &Repository<'_>) {
+        let saving = back_up_until_restic_saves(platform);
+        block_on(Node::of(platform.cluster.host(0)).api().signal_job(&saving, 9)).unwrap();
+
+        wait_for_output(shell, "sleep 1; flynn -a shop backup copies 2>&1 | grep -c ' good '", "1");
+        assert_eq!(psql(shell, "controller", "SELECT count(snapshot) FROM backup_copies"), "0");
+    }
+
     /// Returns the description of the files in the last backup.
     fn a_killed_backup_leaves_no_job_and_spoils_no_other(platform: &Platform, shop: &Repository<'_>) -> String {
         let node = Node::of(platform.cluster.host(0));
-        let find_job = |words: [&str; 2]| {
-            let mut jobs = block_on(node.api().jobs(true)).map_err(|err| err.to_string())?.into_values();
-            let job = jobs.find(|it| words.iter().all(|word| it.job.config.args.iter().any(|arg| arg == word)));
-            job.map(|it| it.job.id).ok_or_else(|| format!("no job runs {words:?}"))
-        };
-        let controller = find_job(["/bin/flynn-system", "controller"]).unwrap();
+        let controller = find_job(platform, ["/bin/flynn-system", "controller"]).unwrap();
 
         // The upload then takes long enough to be interrupted.
         in_volume(shop, "shop", "head -c 200M /dev/urandom >video");
-        platform.call(Method::POST, "/backups", Value::Null).unwrap();
-        let saving = wait_until(CHANGE_TIMEOUT, "restic saves", || find_job(["restic-job", "save"])).unwrap();
+        let saving = back_up_until_restic_saves(platform);
         shop.run(&format!("sleep 1; flynn-host signal {controller} 9"));
         node.wait_until_exited(&saving, CHANGE_TIMEOUT).unwrap();
 
@@ -225,7 +242,10 @@ mod slow {
 
         let user = User::at(&platform).unwrap();
         platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
-        assert_eq!(in_volume(&Repository::new(&platform, &user, "shell"), "shop", DESCRIBE), files);
+        let shell = Repository::new(&platform, &user, "shell");
+        assert_eq!(in_volume(&shell, "shop", DESCRIBE), files);
+
+        the_volume_is_uploaded_whole_if_restic_dies(&platform, &shell);
         platform.cluster.down().unwrap();
     }
 }
