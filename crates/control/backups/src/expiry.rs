@@ -12,9 +12,12 @@ use crate::copies::{self, StoredCopy};
 use crate::items::Listing;
 use crate::location::NO_ROOM;
 use crate::retention::{self, History};
-use crate::{large_volumes, queries, schedule};
+use crate::{large_volumes, queries};
 
-pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
+pub(crate) async fn delete_expired<F>(api: &ApiState, is_backup_waiting: impl Fn() -> F) -> Result<()>
+where
+    F: Future<Output = Result<bool>>,
+{
     let settings = queries::plan(&mut *api.sql().await?).await?.settings;
     let all = copies::list(&mut *api.sql().await?, None).await?;
 
@@ -29,7 +32,7 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
     let expired = retention::expired(&histories, &settings, Utc::now());
 
     // A prune can take long, so it waits until after the backup.
-    let may_prune = !schedule::is_backup_waiting(api).await?;
+    let may_prune = !is_backup_waiting().await?;
 
     let mut broken_places = BTreeSet::new();
     let mut by_repository: BTreeMap<&str, Vec<&StoredCopy>> = BTreeMap::new();
@@ -64,7 +67,7 @@ pub(crate) async fn delete_expired(api: &ApiState) -> Result<()> {
 
     // The files of these copies are gone, so no bootstrap chooses them any more. Their rows stay until their data is gone too.
     for (repository, removed) in by_repository {
-        if schedule::is_backup_waiting(api).await? {
+        if is_backup_waiting().await? {
             break;
         }
         if let Err(err) = Box::pin(large_volumes::forget(api, &removed, &all)).await {

@@ -60,7 +60,7 @@ async fn look(api: &ApiState) -> Result<(Vec<Record>, bool)> {
 }
 
 /// Returns whether a backup should start now.
-pub(crate) async fn is_backup_waiting(api: &ApiState) -> Result<bool> {
+async fn is_backup_waiting(api: &ApiState) -> Result<bool> {
     let (records, is_due) = look(api).await?;
     Ok(is_due || records.iter().any(|record| record.backup.state == BackupState::Waiting))
 }
@@ -92,7 +92,7 @@ async fn work(api: &ApiState) -> Result<()> {
             set_state(api, &backup.id, state, INTERRUPTED).await?;
         }
         copies::end_unfinished(&mut *api.sql().await?, INTERRUPTED).await?;
-        expiry::delete_expired(api).await?;
+        expiry::delete_expired(api, || is_backup_waiting(api)).await?;
         if let Some(history) = interim_history(api, &records).await? {
             history.delete_expired(api).await?;
         }
