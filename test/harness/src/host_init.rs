@@ -52,6 +52,7 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
 
     let outer = std::fs::read_link("/proc/self").context("read /proc/self")?;
     nix::unistd::sethostname(&config.hostname).context("set the host name")?;
+    release_mounts_of_other_tests(dir)?;
     let inherited = std::fs::read("/proc/self/mountinfo").context("read the inherited mounts")?;
     std::fs::write(dir.join(INHERITED_MOUNTS_FILE), inherited).context("record the inherited mounts")?;
     mount_system_dirs(dir, &config)?;
@@ -102,6 +103,24 @@ fn record_exit(daemon: &Mutex<DaemonState>, status: WaitStatus) {
     if status.pid().is_some_and(|pid| *state == DaemonState::Running(pid.as_raw())) {
         *state = DaemonState::Ended(words);
     }
+}
+
+/// A new mount namespace starts with a copy of every mount. The copy of another test's mount would keep that test's loop device
+/// busy for as long as this host lives.
+fn release_mounts_of_other_tests(dir: &Path) -> anyhow::Result<()> {
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo").context("read the inherited mounts")?;
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    let test_folders = std::env::temp_dir().join("flynn-");
+    let cluster = dir.parent().context("a host's directory is in the cluster's")?;
+
+    for point in points.filter(|point| point.starts_with(&*test_folders.to_string_lossy())) {
+        let is_ours = cluster.starts_with(point) || Path::new(point).starts_with(cluster);
+        if !is_ours {
+            // This fails if the mount has gone with its parent, or if its test has removed the folder meanwhile.
+            let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
+        }
+    }
+    Ok(())
 }
 
 /// Gives the host its own system directories.

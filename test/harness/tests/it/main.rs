@@ -142,6 +142,20 @@ fn the_inventory_leaves_out_inherited_mounts() {
 }
 
 #[test]
+fn a_host_keeps_no_mount_of_another_test() {
+    let folder = tempfile::Builder::new().prefix("flynn-other-").tempdir().unwrap();
+    let no_data = None::<&str>;
+    nix::mount::mount(Some("other"), folder.path(), Some("tmpfs"), nix::mount::MsFlags::empty(), no_data).unwrap();
+    let cluster = Cluster::up(options(1));
+    nix::mount::umount(folder.path()).unwrap();
+
+    let cluster = cluster.unwrap();
+    let mounts = cluster.host(0).output(["cat", "/proc/self/mountinfo"]).unwrap();
+    assert!(!mounts.contains("/flynn-other-"), "{mounts}");
+    cluster.down().unwrap();
+}
+
+#[test]
 fn killing_or_freezing_the_daemon_leaves_the_host_running() {
     let cluster = Cluster::up(options(1)).unwrap();
     let host = cluster.host(0);
