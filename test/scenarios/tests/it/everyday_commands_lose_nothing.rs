@@ -8,7 +8,7 @@ use rand::seq::SliceRandom as _;
 
 use crate::users_push_code::{Repository, assert_contains};
 
-const STEPS_VAR: &str = "FLYNN_TEST_STEPS";
+pub(crate) const STEPS_VAR: &str = "FLYNN_TEST_STEPS";
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
