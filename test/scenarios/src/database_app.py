@@ -18,6 +18,8 @@ import redis
 
 ENV = os.environ
 TIMEOUT = 2
+# Three jobs write to five stores, and each write is replicated twice. At this pace, they leave the platform enough of two cores.
+WRITE_INTERVAL = 0.25
 REDIS_OPTIONS = {"socket_timeout": TIMEOUT, "socket_connect_timeout": TIMEOUT}
 
 queue = celery.Celery(broker=ENV["REDIS_URL"])
@@ -105,7 +107,7 @@ def keep_writing(name: str) -> None:
                     key = uuid.uuid4().hex
                     store.write(key)
                     acknowledged[name][key] = time.time()
-                    time.sleep(0.1)
+                    time.sleep(WRITE_INTERVAL)
         except Exception as error:
             print(name, repr(error), flush=True)
             time.sleep(0.2)
