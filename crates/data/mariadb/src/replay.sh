@@ -25,10 +25,18 @@ sql -e "GRANT ALL ON \`$TENANT_DATABASE\`.* TO '$TENANT_USER' IDENTIFIED BY 'unr
 
 decode=(env TZ=UTC mariadb-binlog --no-defaults --verify-binlog-checksum --skip-gtid-strict-mode
   --database="$TENANT_DATABASE" --stop-datetime="${TARGET_TIME%.*}")
+
+# ALTER DATABASE needs no name, and every load of a dump has such a statement. The decoder selects no database before it.
+statement_end='/\*!\*/;$'
+alter_database='^(\s|/\*[^*]*\*/|/\*M?![0-9]*)*ALTER\s+(DATABASE|SCHEMA)\b'
+apply() {
+  LC_ALL=C sed -E ":next; \#$statement_end#{ n; s#$alter_database#use \`$TENANT_DATABASE\`/*!*/;\n&#I; b next; }" | sql >/dev/null
+}
+
 cd log
 if compgen -G 'binlog.*' >/dev/null; then
   # Earlier releases archived the files of one server.
-  ls -v | sed -n "/^${first_file##*/}\$/,\$p" | xargs "${decode[@]}" --start-position="$offset" | sql >/dev/null
+  ls -v | sed -n "/^${first_file##*/}\$/,\$p" | xargs "${decode[@]}" --start-position="$offset" | apply
 else
   # The names are transactions.AFTER-LAST. The program itself would not notice a missing file.
   ls | awk -F '[.-]' -v end="${gtid##*-}" '
@@ -38,6 +46,6 @@ else
   # A week has too many files for one command, and a second command would go on after the first has stopped.
   printf '\xfebin' >../joined
   ls | xargs --max-args=20 sh -c 'tail --quiet --bytes=+5 "$@" && rm "$@"' - >>../joined
-  "${decode[@]}" --start-position="$gtid" ../joined | sql >/dev/null
+  "${decode[@]}" --start-position="$gtid" ../joined | apply
 fi
 dump-flynn-mysql "${connection[@]}" "$TENANT_DATABASE"

@@ -91,6 +91,9 @@ async fn a_database_goes_back_to_a_second_between_a_switch_over_and_a_crash() {
     let mut archive = Archive::start(&client(&cluster, first.primary)).await;
     write(&cluster, first.primary, 11..=20).await;
     archive.save_base(&client(&cluster, first.primary)).await;
+    // A clone, a move and a restore each begin with such a statement.
+    let mut app = Session::connect(cluster.ip(first.primary)).await.unwrap();
+    app.query("ALTER DATABASE COLLATE utf8mb4_bin").await.unwrap();
     write(&cluster, first.primary, 21..=30).await;
     archive.save_piece(&client(&cluster, first.primary)).await;
     write(&cluster, first.primary, 31..=40).await;
