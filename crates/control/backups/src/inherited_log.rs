@@ -149,7 +149,7 @@ async fn load_afresh(tenant: &TenantClient, dump: Chunks) -> Result<()> {
     tenant::load(tenant, &Engine::POSTGRES, &password, dump).await
 }
 
-/// Gives the connection a table `archived_logs` of its own, with these rows of JSON.
+/// Creates a temporary table `archived_logs` for this connection, and fills it with these rows of JSON.
 async fn shadow_archived_logs(sql: &mut PgConnection, rows: &[String]) -> Result<()> {
     sql.clear_cached_statements().await?;
     sqlx::raw_sql("CREATE TEMPORARY TABLE archived_logs (LIKE archived_logs INCLUDING ALL)").execute(&mut *sql).await?;

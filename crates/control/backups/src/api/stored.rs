@@ -22,7 +22,9 @@ use flynn_types::backup::{
     ArchiveFilter, ArchiveGap, BackupOptions, BackupOverview, BackupSettings, Destination, SettingsOptions,
     StoredBackup, TimeRange,
 };
+use flynn_types::controller::Resource;
 use futures_util::{FutureExt as _, StreamExt as _};
+use sqlx::PgConnection;
 
 use crate::location::BackupLocation;
 use crate::{archive, archived_log, copies, queries, schedule, source, stored_data, system_apps, warnings};
@@ -183,16 +185,22 @@ async fn start_held_formations(State(api): State<ApiState>) -> Result<()> {
     }
 }
 
+/// The resource of another app counts as missing.
+async fn resource_of_app(sql: &mut PgConnection, app: &str, id: &str) -> Result<Resource> {
+    let resource = store::resource::get(sql, store::parse_uuid(id)?).await?;
+    if !resource.apps.iter().any(|own| own == app) {
+        return Err(Error::NotFound);
+    }
+    Ok(resource)
+}
+
 async fn restorable_times(
     State(api): State<ApiState>,
     Authorized(app): Authorized,
     Path((_, id)): Path<(String, String)>,
 ) -> Result<Json<Vec<TimeRange>>> {
     let sql = &mut *api.sql().await?;
-    let resource = store::resource::get(sql, store::parse_uuid(&id)?).await?;
-    if !resource.apps.contains(&app.id) {
-        return Err(Error::NotFound);
-    }
+    let resource = resource_of_app(sql, &app.id, &id).await?;
     source::restorable_times(sql, &resource).await.map(Json)
 }
 
@@ -202,9 +210,6 @@ async fn archive_gaps(
     Path((_, id)): Path<(String, String)>,
 ) -> Result<Json<Vec<ArchiveGap>>> {
     let sql = &mut *api.sql().await?;
-    let resource = store::resource::get(sql, store::parse_uuid(&id)?).await?;
-    if !resource.apps.contains(&app.id) {
-        return Err(Error::NotFound);
-    }
+    let resource = resource_of_app(sql, &app.id, &id).await?;
     source::archive_gaps(sql, &resource).await.map(Json)
 }

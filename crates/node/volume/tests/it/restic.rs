@@ -90,7 +90,7 @@ impl Backups {
     }
 }
 
-/// Gives every `step`th one of 2,500 small files new content that does not compress.
+/// Writes new content that does not compress into every `step`th one of 2,500 small files.
 fn write_small_files(volume: &Volume, step: usize) {
     let (mut random, mut content) = (File::open("/dev/urandom").unwrap(), [0; 4096]);
     for number in (0..2500).step_by(step) {
