@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// A healthy server answers sooner, so names are only polled while something is slow.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many logins a process attempts at once. With two, a single login that hangs does not hold up the others.
+const CONCURRENT_LOGINS: usize = 2;
 
 /// By name, because a pool of sqlx cannot carry state of ours.
 static LEADERS: Mutex<BTreeMap<String, Arc<Leader>>> = Mutex::new(BTreeMap::new());
@@ -22,6 +25,8 @@ pub(crate) struct Leader {
     /// `None` for a Unix socket.
     name: Option<String>,
     lookups: Mutex<Lookups>,
+    /// The turns to open a new connection, which all pools of this server share.
+    pub(crate) logins: Semaphore,
 }
 
 #[derive(Default)]
@@ -38,7 +43,8 @@ impl Leader {
 
         let mut leaders = LEADERS.lock();
         let entry = leaders.entry(name.clone().unwrap_or_default());
-        Arc::clone(entry.or_insert_with(|| Arc::new(Self { name, lookups: Mutex::default() })))
+        let logins = Semaphore::new(CONCURRENT_LOGINS);
+        Arc::clone(entry.or_insert_with(|| Arc::new(Self { name, lookups: Mutex::default(), logins })))
     }
 
     /// Waits until the name is seen at another address after `since`.

@@ -169,12 +169,28 @@ where
         loop {
             tokio::select! {
                 biased;
-                connected = connect() => return connected,
+                connected = connect_in_turn(pool, &leader, &connect) => return connected,
                 () = leader.wait_until_moved(Instant::now()) => {}
             }
         }
     };
     flynn_tasks::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, is_transient, attempt).await
+}
+
+/// Waits for a turn first if `connect` will have to log in. After a failover, every request needs a new connection. If they all
+/// logged in at once, a busy server would finish none of them before its timeout, and the retries would keep it busy.
+async fn connect_in_turn<T, F>(pool: &PgPool, leader: &Leader, connect: &impl Fn() -> F) -> Result<T, sqlx::Error>
+where
+    F: Future<Output = Result<T, sqlx::Error>>,
+{
+    let will_log_in = pool.num_idle() == 0 && pool.size() < pool.options().get_max_connections();
+    if !will_log_in {
+        return connect().await;
+    }
+
+    let turn = tokio::time::timeout(ACQUIRE_TIMEOUT, leader.logins.acquire()).await;
+    let _turn = turn.map_err(|_| sqlx::Error::PoolTimedOut)?;
+    connect().await
 }
 
 /// Waits up to five minutes until the database takes writes.

@@ -1,13 +1,17 @@
 //! Pools during a failover.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flynn_database::{pool, wait_writable};
+use flynn_database::{acquire, pool, wait_writable};
 use flynn_test_postgres::Database;
+use futures_util::future::join_all;
 use socket2::{SockFilter, SockRef};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Executor as _};
 use tokio::net::{TcpListener, UnixStream};
+use tokio::sync::Mutex;
 
 /// Makes the whole server read-only or writable, as the database peer does.
 async fn read_only(database: &Database, on: bool) {
@@ -117,4 +121,42 @@ async fn a_query_without_a_timeout_fails_when_its_server_loses_power() {
 
     let result = tokio::time::timeout(flynn_test_support::timeout::seconds(60), query).await.expect("the query ends");
     assert!(matches!(result, Ok(Err(sqlx::Error::Io(_)))), "{result:?}");
+}
+
+/// Relays connections as an overloaded server accepts them: all logins share one processor, also the abandoned ones.
+async fn relay_slowly(relay: TcpListener, socket: PathBuf) {
+    const SLICE: Duration = Duration::from_millis(10);
+    const SLICES_OF_A_LOGIN: u32 = 30;
+
+    let processor = Arc::new(Mutex::new(()));
+    loop {
+        let (mut client, _) = relay.accept().await.expect("accept a connection");
+        let processor = Arc::clone(&processor);
+        let socket = socket.clone();
+        tokio::spawn(async move {
+            for _ in 0..SLICES_OF_A_LOGIN {
+                let _turn = processor.lock().await;
+                tokio::time::sleep(SLICE).await;
+            }
+            let mut server = UnixStream::connect(socket).await.expect("connect to the server");
+            let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await; // the pool may have given up
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_burst_of_requests_is_served_by_a_new_primary_that_logs_clients_in_slowly() {
+    let database = Database::empty().await;
+    let direct = database.options();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relayed = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(relay.local_addr().unwrap().port());
+    let pool = pool(relayed.username(direct.get_username()).database(direct.get_database().unwrap()), "failover-test");
+    let socket = direct.get_socket().unwrap().join(format!(".s.PGSQL.{}", direct.get_port()));
+    tokio::spawn(relay_slowly(relay, socket));
+
+    // Twenty logins at once would each take longer than a pool waits for one.
+    let request = || async { acquire(&pool).await?.execute("SELECT 1").await };
+    let results = join_all((0..20).map(|_| request())).await;
+
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
