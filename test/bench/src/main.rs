@@ -10,7 +10,9 @@ mod blobstore;
 mod chart;
 mod client;
 mod controller;
+mod cost;
 mod dashboard;
+mod database_backups;
 mod databases;
 mod discovery;
 mod dns;
@@ -36,7 +38,9 @@ mod ratio;
 mod recovery;
 mod router;
 mod scheduler;
+mod shop;
 mod site;
+mod small_restore;
 mod table;
 mod volume_backups;
 
@@ -56,9 +60,9 @@ struct Cli {
     /// Writes the figures to docs/performance.md, without the goals, and draws its chart
     #[arg(long)]
     write: bool,
-    /// The size of the volume in the benchmark volume-backups
-    #[arg(long, value_name = "MB", default_value_t = 2048)]
-    volume_size: u64,
+    /// The size of the data in the benchmarks database-backups, small-restore and volume-backups
+    #[arg(long, alias = "volume-size", value_name = "MB")]
+    size: Option<u64>,
     /// Runs inside of a host: keeps instances alive at this address
     #[arg(long, hide = true)]
     beat: Option<String>,
@@ -71,7 +75,9 @@ struct Cli {
 }
 
 type Measurement = fn(usize, &mut Table) -> anyhow::Result<()>;
-type MeasurementWithOptions<'a> = dyn Fn(usize, &mut Table) -> anyhow::Result<()> + 'a;
+/// Takes the size of its data in MB first.
+type SizedMeasurement = fn(u64, usize, &mut Table) -> anyhow::Result<()>;
+type MeasurementWithOptions = Box<dyn Fn(usize, &mut Table) -> anyhow::Result<()>>;
 
 const ALL: &[(&str, Measurement)] = &[
     ("start", jobs::one_at_a_time),
@@ -109,6 +115,13 @@ const ALL: &[(&str, Measurement)] = &[
     ("router-thousands", router::thousands),
 ];
 
+/// Each with its default size in MB.
+const SIZED: &[(&str, u64, SizedMeasurement)] = &[
+    ("database-backups", 2048, database_backups::measure),
+    ("small-restore", 5120, small_restore::measure),
+    ("volume-backups", 2048, volume_backups::measure),
+];
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if let Some(url) = &cli.beat {
@@ -126,10 +139,14 @@ fn main() -> ExitCode {
         cli.only.is_empty() || cli.only.iter().any(matches)
     };
 
-    let volumes = |rounds, table: &mut Table| volume_backups::measure(cli.volume_size, rounds, table);
-    let mut benchmarks: Vec<(&str, &MeasurementWithOptions<'_>)> = Vec::new();
-    benchmarks.extend(ALL.iter().map(|(name, measure)| (*name, measure as &MeasurementWithOptions<'_>)));
-    benchmarks.push(("volume-backups", &volumes));
+    let mut benchmarks: Vec<(&str, MeasurementWithOptions)> = Vec::new();
+    for &(name, measure) in ALL {
+        benchmarks.push((name, Box::new(measure)));
+    }
+    for &(name, default_size, measure) in SIZED {
+        let size = cli.size.unwrap_or(default_size);
+        benchmarks.push((name, Box::new(move |rounds, table| measure(size, rounds, table))));
+    }
 
     for (name, measure) in benchmarks.into_iter().filter(|(name, _)| is_selected(name)) {
         let _ = writeln!(std::io::stderr(), "── {name}");

@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn the_page_names_every_benchmark() {
         let page = fs::read_to_string(PAGE).unwrap();
-        for (name, _) in crate::ALL {
+        let sized = crate::SIZED.iter().map(|(name, ..)| name);
+        for name in crate::ALL.iter().map(|(name, _)| name).chain(sized) {
             let has_section = page.contains(&format!("<!-- begin {name} -->"));
             assert!(has_section || page.contains(&format!("`{name}`")), "{name}");
         }

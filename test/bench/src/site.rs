@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use flynn_scenarios::{Platform, User};
 
 use crate::poll;
+use crate::shop::COMMAND_TIMEOUT;
 
 /// An app and its git repository.
 pub(crate) struct Site<'a> {
@@ -35,7 +36,7 @@ impl<'a> Site<'a> {
     }
 
     pub(crate) fn run(&self, line: &str) -> anyhow::Result<String> {
-        let output = self.user.shell(&self.dir, line)?.output()?;
+        let output = self.user.shell_with_timeout(&self.dir, line, COMMAND_TIMEOUT)?.output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         ensure!(output.status.success(), "{line}: {text}");
         Ok(text)

@@ -81,6 +81,11 @@ impl Table {
         ]);
     }
 
+    /// A comparison without a goal.
+    pub(crate) fn compare_for_information(&mut self, what: &str, ours: &Series, peer: &str, theirs: &Series) {
+        self.compare_rate(what, ours, peer, theirs, None);
+    }
+
     /// A comparison of rates where more is better; `goal` is the smallest allowed ratio to the peer, if there is one.
     pub(crate) fn compare_rate(&mut self, what: &str, ours: &Series, peer: &str, theirs: &Series, goal: Option<f64>) {
         let ratio = Ratio::of(&ours.0, &theirs.0);

@@ -1,11 +1,12 @@
 //! Backups of a large volume of small files beside restic by hand, after one file in a hundred has changed.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{Platform, User, forward_port};
-use flynn_test_buckets::{Bucket, CloudProvider, path_with_backup_tools};
+use flynn_scenarios::{Platform, User};
+use flynn_test_buckets::path_with_backup_tools;
 use http::Method;
 
+use crate::shop::{self, Destination};
 use crate::site::Site;
 use crate::table::{Series, Table};
 
@@ -29,6 +30,7 @@ fn change(round: usize) -> String {
 /// Returns the bytes that the last backup has uploaded for the only volume.
 fn uploaded_bytes(platform: &Platform) -> anyhow::Result<f64> {
     let copies = platform.call(Method::GET, "/apps/shop/backup-copies", ().into())?;
+    ensure!(copies[0]["state"] == "good", "the volume's newest copy is not good: {copies}");
     copies[0]["size_bytes"].as_f64().context("the volume has no copy")
 }
 
@@ -41,16 +43,13 @@ pub(crate) fn measure(size_mb: u64, rounds: usize, table: &mut Table) -> anyhow:
     shop.run("flynn volume add web /data; flynn meta set backup.large-volume-size=0")?;
     shop.push("shop")?;
 
-    let bucket = Bucket::create(CloudProvider::S3, "volumes");
-    let endpoint = format!("http://{}", forward_port(&platform.cluster.host(0), 0, bucket.port()));
-    let credentials = format!("export AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret S3_ENDPOINT={endpoint}");
-    let destination = format!("--destination s3://{}/flynn --key-file ../key.txt", bucket.name);
+    let Destination { credentials, endpoint, bucket } = Destination::create(&platform, "volumes");
+    let destination = format!("--destination s3://{bucket}/flynn --key-file ../key.txt");
     shop.run(&format!("{credentials}; flynn backup configure --schedule off {destination}"))?;
 
     let restic = format!(
-        "{credentials} PATH='{}' RESTIC_PASSWORD=secret; restic --quiet --repo s3:{endpoint}/{}/by-hand",
-        path_with_backup_tools(),
-        bucket.name
+        "{credentials} PATH='{}' RESTIC_PASSWORD=secret; restic --quiet --repo s3:{endpoint}/{bucket}/by-hand",
+        path_with_backup_tools()
     );
     let on_both =
         |script: &str| shop.run(&format!("flynn exec web.1 sh -ec 'cd /data; {script}'; cd ../files; {script}"));
@@ -62,6 +61,7 @@ pub(crate) fn measure(size_mb: u64, rounds: usize, table: &mut Table) -> anyhow:
     let [mut shares, mut shares_by_hand, mut seconds, mut seconds_by_hand] = <[Series; 4]>::default();
     for round in 0..rounds.min(MAX_ROUNDS) {
         on_both(&change(round))?;
+        shop::flush_disk(&platform)?;
         seconds.push(seconds_of(&shop, "flynn backup run")?.0);
         shares.push(percent(uploaded_bytes(&platform)?));
 
@@ -74,9 +74,9 @@ pub(crate) fn measure(size_mb: u64, rounds: usize, table: &mut Table) -> anyhow:
 
     let what = format!("upload after 1 % of the files of {size_mb} MB have changed, % of the volume");
     table.bound_median(&what, &shares, 5.0);
-    table.note("the same beside restic by hand, %", &shares.spread(), &format!("restic {}", shares_by_hand.spread()));
-    let by_hand = format!("restic backup and check {}", seconds_by_hand.spread());
-    table.note("that backup with the platform and all proofs, s", &seconds.spread(), &by_hand);
+    table.compare_for_information("the same beside restic by hand, %", &shares, "restic", &shares_by_hand);
+    let what = "that backup with the platform and all proofs, s";
+    table.compare_for_information(what, &seconds, "restic backup and check", &seconds_by_hand);
     platform.cluster.down()
 }
 

@@ -76,9 +76,14 @@ impl<'a> User<'a> {
     /// Builds a shell command that runs in a directory, merges stderr into stdout, and times out after
     /// [`SHELL_TIMEOUT_SECS`].
     pub fn shell(&self, dir: &Path, line: &str) -> anyhow::Result<Command> {
+        self.shell_with_timeout(dir, line, SHELL_TIMEOUT_SECS)
+    }
+
+    /// Like [`Self::shell`], for commands that move gigabytes. `timeout` is an argument of timeout(1), such as `30m`.
+    pub fn shell_with_timeout(&self, dir: &Path, line: &str, timeout: &str) -> anyhow::Result<Command> {
         let mut command = self.host.command_in("timeout")?;
         let line = format!("exec 2>&1; cd {}; {line}", dir.display());
-        command.args([SHELL_TIMEOUT_SECS, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
+        command.args([timeout, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
         Ok(command)
     }
 
