@@ -74,7 +74,7 @@ impl Inventory {
     fn databases_without_replicas(&self, absent: &Hosts<'_>) -> Vec<&Item> {
         let mut databases: Vec<&Item> = self.lost_databases.iter().collect();
         for server in self.servers.iter().filter(|server| !server.replicas.is_empty()) {
-            if server.extent(|host| absent.contains(host)) == Some(Extent::Everything) {
+            if server.extent(|host| absent.contains(host)) >= Some(Extent::PerhapsEverything) {
                 databases.extend(&server.tenants);
             }
         }
@@ -159,6 +159,7 @@ fn describe_volume(volume: &Volume) -> String {
 fn describe_database(server: &Server, tenant: &Item, extent: Extent) -> String {
     let part = match extent {
         Extent::Everything => "all data",
+        Extent::PerhapsEverything => "perhaps all data",
         Extent::NewestWrites if *server.engine == Engine::VALKEY => "perhaps the latest keys",
         Extent::NewestWrites => "perhaps the latest rows",
     };

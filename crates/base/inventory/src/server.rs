@@ -1,6 +1,6 @@
 //! A database server, and the replicas that really have its data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_types::discoverd::Instance;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER};
@@ -8,6 +8,7 @@ use flynn_types::inventory::VolumeRecord;
 use flynn_types::sirenia::{ClusterState, Role};
 
 use crate::item::Item;
+use crate::remains::PeerData;
 
 /// The ids of hosts.
 pub type Hosts<'a> = BTreeSet<&'a str>;
@@ -31,6 +32,8 @@ pub struct Replica {
     pub host: String,
     /// `Unknown` until [`Server::assign_roles`], and after a drain has moved the volume of a stopped server.
     pub role: Role,
+    /// Follows from the role until [`Server::apply_reports`].
+    pub data: PeerData,
 }
 
 /// How much of an item's data is lost.
@@ -38,6 +41,8 @@ pub struct Replica {
 pub enum Extent {
     /// The remaining replicas may lag behind.
     NewestWrites,
+    /// The remaining replicas may never have finished their first copy.
+    PerhapsEverything,
     Everything,
 }
 
@@ -93,7 +98,8 @@ impl Server {
     /// A host keeps the first role that it gets.
     fn add_replica(&mut self, host: &str, role: Role) {
         if self.replica_on(host).is_none() {
-            self.replicas.push(Replica { host: host.to_owned(), role });
+            let data = if matches!(role, Role::Primary | Role::Sync) { PeerData::Current } else { PeerData::Outdated };
+            self.replicas.push(Replica { host: host.to_owned(), role, data });
         }
     }
 
@@ -125,6 +131,14 @@ impl Server {
         }
     }
 
+    /// Corrects the replicas by the answers of their peers, by host. The state names a peer before it has made its first copy,
+    /// and a sync before it has caught up. So a standby without an answer may be outdated.
+    pub fn apply_reports(&mut self, reports: &BTreeMap<String, PeerData>) {
+        for replica in self.replicas.iter_mut().filter(|replica| replica.role != Role::Primary) {
+            replica.data = reports.get(&replica.host).copied().unwrap_or(PeerData::Outdated);
+        }
+    }
+
     /// Whether the host that the state names for a member still has that member's volume.
     fn has_data(&self, role: Role, member: &Instance, registered: &[Instance]) -> bool {
         let host = host_of(member);
@@ -151,14 +165,18 @@ impl Server {
 
     /// Returns how much is lost without the hosts for which `is_gone` holds, or `None` if every acknowledged write remains.
     pub fn extent(&self, is_gone: impl Fn(&str) -> bool) -> Option<Extent> {
-        let remaining: Vec<Role> =
-            self.replicas.iter().filter(|replica| !is_gone(&replica.host)).map(|replica| replica.role).collect();
+        let mut remaining: Vec<&Replica> = self.replicas.iter().filter(|replica| !is_gone(&replica.host)).collect();
         if remaining.is_empty() {
             return Some(Extent::Everything);
         }
 
-        let has_primary = remaining.contains(&Role::Primary);
-        let has_writer = has_primary || remaining.contains(&Role::Sync);
+        remaining.retain(|replica| replica.data != PeerData::Unconfirmed);
+        if remaining.is_empty() {
+            return Some(Extent::PerhapsEverything);
+        }
+
+        let has_primary = remaining.iter().any(|replica| replica.role == Role::Primary);
+        let has_writer = remaining.iter().any(|replica| replica.data == PeerData::Current);
         let is_complete = if *self.engine == Engine::VALKEY {
             // Its primary does not wait for the sync.
             has_primary

@@ -116,6 +116,26 @@ fn a_peer_that_has_started_on_an_empty_volume_is_no_replica() {
 }
 
 #[test]
+fn a_sync_replaces_a_lost_primary_only_after_it_has_caught_up() {
+    use PeerData::{Current, Outdated, Unconfirmed};
+    for (sync, other, expected) in [
+        (Some(Current), Some(Unconfirmed), None),
+        (Some(Outdated), Some(Outdated), Some(Extent::NewestWrites)),
+        (None, Some(Outdated), Some(Extent::NewestWrites)),
+        (Some(Unconfirmed), Some(Outdated), Some(Extent::NewestWrites)),
+        (Some(Unconfirmed), Some(Unconfirmed), Some(Extent::PerhapsEverything)),
+    ] {
+        let mut inventory = inventory(with_server(SHARED, "abc"), "abc");
+        let reports = [("b", sync), ("c", other)].into_iter().filter_map(|(host, data)| Some((host.to_owned(), data?)));
+
+        inventory.servers[0].apply_reports(&reports.collect());
+
+        assert_eq!(extent(&inventory, "a", ""), expected, "{sync:?}, {other:?}");
+        assert_eq!(extent(&inventory, "bc", ""), None, "the primary has everything");
+    }
+}
+
+#[test]
 fn replicas_without_known_roles_may_be_outdated() {
     assert_eq!(extent(&inventory(with_server(SHARED, "abc"), ""), "c", ""), Some(Extent::NewestWrites));
 }

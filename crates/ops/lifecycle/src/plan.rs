@@ -286,7 +286,8 @@ pub(crate) fn removal(view: &View, id: &str) -> Removal {
 
     let leaving = Hosts::from([id]);
     let absent = view.roster.absences.absent.keys().map(String::as_str).collect();
-    let mut losses: Vec<String> = view.inventory.loss(&leaving, &absent).iter().map(Loss::to_string).collect();
+    let mut losses: Vec<String> =
+        view.reported_inventory().loss(&leaving, &absent).iter().map(Loss::to_string).collect();
     losses.extend(lost_snapshots(view, id));
 
     let remaining_hosts =

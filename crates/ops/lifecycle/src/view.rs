@@ -118,6 +118,18 @@ impl View {
         }
     }
 
+    /// Returns the inventory with the answers of the running servers' peers. A stopped server has only its roles.
+    pub(crate) fn reported_inventory(&self) -> Inventory {
+        let mut inventory = self.inventory.clone();
+        for server in &mut inventory.servers {
+            if let Some(database) = self.databases.iter().find(|database| database.service == server.name) {
+                let reports = database.peers.iter().filter_map(|peer| Some((peer.host.clone(), peer.data?)));
+                server.apply_reports(&reports.collect());
+            }
+        }
+        inventory
+    }
+
     /// Whether a database server is about to stop: it proves a backup, or its resource has just been deleted.
     pub(crate) fn is_temporary(&self, database: &Database) -> bool {
         self.inventory.server(&database.service).is_some_and(|server| server.is_unused())

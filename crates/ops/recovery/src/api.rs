@@ -15,14 +15,17 @@ use flynn_discoverd::Discoverd;
 use flynn_durable::AtomicFile;
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
-use flynn_inventory::Server;
+use flynn_inventory::{PeerData, Server, host_of, members, registration_of};
 use flynn_membership::Membership;
+use flynn_types::discoverd::Instance;
 use flynn_types::error::ApiError;
-use flynn_types::sirenia::ClusterState;
+use flynn_types::sirenia::{ClusterState, DatabaseInfo};
 use flynn_types::time::GoTime;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
+
+use crate::remains::database_of;
 
 /// `GET` returns the [`Situation`], `POST` begins a recovery, and `DELETE` marks it as finished.
 pub(crate) const PATH: &str = "/host/recovery";
@@ -53,6 +56,23 @@ pub(crate) struct Before {
     pub(crate) at: GoTime,
     /// The state of each database server, by its name.
     pub(crate) servers: BTreeMap<String, ClusterState>,
+    /// The answers of this host's peers, by their servers. A promoted peer no longer shows whether it had caught up.
+    #[serde(default)]
+    pub(crate) own_databases: BTreeMap<String, DatabaseInfo>,
+}
+
+impl Before {
+    /// Tells a server what its peer on the surviving host has answered.
+    pub(crate) fn apply_report(&self, server: &mut Server, survivor: &str) {
+        let mut reports = BTreeMap::new();
+        if let Some(replica) = server.replica_on(survivor)
+            && let Some(state) = self.servers.get(&server.name)
+            && let Some(info) = self.own_databases.get(&server.name)
+        {
+            reports.insert(survivor.to_owned(), PeerData::of(replica.role, state, Some(info)));
+        }
+        server.apply_reports(&reports);
+    }
 }
 
 /// The cluster as this host last knew it. It comes from the host's own disk, because discovery has no leader.
@@ -133,7 +153,10 @@ impl Daemon {
                 "the host at {address} still responds. Only one host can be the survivor: shut the others down first"
             )));
         }
-        let before = Before { at: Utc::now().into(), servers: self.server_states() };
+
+        let servers = self.server_states();
+        let own_databases = self.ask_own_peers(&servers, &own_id.unwrap_or_default()).await;
+        let before = Before { at: Utc::now().into(), servers, own_databases };
         Ok(Record { old_node, lost_nodes, before: Some(before) })
     }
 
@@ -145,6 +168,27 @@ impl Daemon {
             states.extend(state.map(|state| (name, state)));
         }
         states
+    }
+
+    /// After a reboot, no peer answers, because none starts before discovery has a leader.
+    async fn ask_own_peers(
+        &self,
+        servers: &BTreeMap<String, ClusterState>,
+        own_id: &str,
+    ) -> BTreeMap<String, DatabaseInfo> {
+        let mut questions = Vec::new();
+        for (name, state) in servers {
+            let Some(peer) = self.own_peer(name, state, own_id) else { continue };
+            questions.push(async move { Some((name.clone(), database_of(&peer).await?)) });
+        }
+        join_all(questions).await.into_iter().flatten().collect()
+    }
+
+    fn own_peer(&self, name: &str, state: &ClusterState, own_id: &str) -> Option<Instance> {
+        let (_, member) = members(state).into_iter().find(|(_, member)| host_of(member) == own_id)?;
+        let registered: Vec<_> =
+            self.discoverd.registry().instances(name).iter().map(|it| Instance::clone(it)).collect();
+        registration_of(&Server::named(name)?.engine.id_key(), member, &registered).cloned()
     }
 
     fn database_of(&self, service: &str) -> Option<String> {

@@ -126,7 +126,7 @@ impl Remains {
     }
 }
 
-async fn database_of(peer: &Instance) -> Option<DatabaseInfo> {
+pub(crate) async fn database_of(peer: &Instance) -> Option<DatabaseInfo> {
     let client = PeerClient::of(peer).ok()?;
     tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?.database
 }

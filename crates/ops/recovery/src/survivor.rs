@@ -1,13 +1,13 @@
 //! The surviving host, as the command sees it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chrono::Utc;
 use flynn_cluster_client::Cluster;
 use flynn_host_client::Client as HostClient;
-use flynn_inventory::{Inventory, Server, host_of, members};
+use flynn_inventory::{Extent, Inventory, Server, host_of, members};
 use flynn_types::discoverd::Instance;
 use flynn_types::host::metadata;
 use flynn_types::sirenia::{ClusterState, Role};
@@ -41,7 +41,11 @@ impl Survivor {
         // An earlier daemon knows only the state of the platform's server. All other replicas then count as outdated.
         let before = situation.before.take().unwrap_or_else(|| {
             let servers = situation.database.clone().map(|state| (POSTGRES.to_owned(), state));
-            Before { at: GoTime::from(Utc::now()), servers: servers.into_iter().collect() }
+            Before {
+                at: GoTime::from(Utc::now()),
+                servers: servers.into_iter().collect(),
+                own_databases: BTreeMap::new(),
+            }
         });
         let survivor = Self { id, cluster, api, situation, host, before };
         ensure!(
@@ -79,8 +83,10 @@ impl Survivor {
 
         let mut lines = Vec::new();
         for (name, state) in &self.before.servers {
-            let server = inventory.server(name).cloned().or_else(|| Server::of_state(name, state));
-            lines.extend(server.and_then(|server| describe_peer(&server, &self.id)));
+            if let Some(mut server) = inventory.server(name).cloned().or_else(|| Server::of_state(name, state)) {
+                self.before.apply_report(&mut server, &self.id);
+                lines.extend(describe_peer(&server, &self.id));
+            }
         }
 
         let mut volumes = BTreeSet::new();
@@ -123,6 +129,7 @@ impl Survivor {
         for server in &mut inventory.servers {
             if let Some(state) = self.before.servers.get(&server.name) {
                 server.assign_roles(state, &[]);
+                self.before.apply_report(server, &self.id);
             }
         }
         Ok(inventory)
@@ -158,7 +165,8 @@ fn describe_peer(server: &Server, host: &str) -> Option<String> {
     };
     let rows = match server.extent(|other| other != host) {
         None => "every acknowledged row",
-        Some(_) => "the rows that had reached it",
+        Some(Extent::NewestWrites) => "the rows that had reached it",
+        Some(Extent::PerhapsEverything | Extent::Everything) => "perhaps no rows, because its database does not run",
     };
 
     let mut line = format!("{role} of {}, with {rows}", server.name);
@@ -167,4 +175,40 @@ fn describe_peer(server: &Server, host: &str) -> Option<String> {
         line += &format!(" (used by {})", Vec::from_iter(apps).join(", "));
     }
     Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use flynn_types::sirenia::DatabaseInfo;
+
+    use super::*;
+
+    fn peer(host: &str) -> Option<Instance> {
+        Some(Instance::new("tcp", "10.0.0.1:5432", [("FLYNN_JOB_ID".to_owned(), format!("{host}-1"))].into()))
+    }
+
+    #[test]
+    fn a_sync_promises_every_row_only_if_it_had_caught_up() {
+        let state =
+            ClusterState { primary: peer("a"), sync: peer("b"), init_wal: "2@0/03000000".into(), ..Default::default() };
+        for (position, expected) in [
+            (Some("2@0/03000000"), "every acknowledged row"),
+            (Some("1@0/02000000"), "the rows that had reached it"),
+            (None, "the rows that had reached it"),
+            (Some(""), "perhaps no rows, because its database does not run"),
+        ] {
+            let info =
+                |xlog: &str| DatabaseInfo { running: true, user_exists: true, xlog: xlog.into(), ..Default::default() };
+            let before = Before {
+                at: GoTime::default(),
+                servers: [(POSTGRES.to_owned(), state.clone())].into(),
+                own_databases: position.map(|xlog| (POSTGRES.to_owned(), info(xlog))).into_iter().collect(),
+            };
+            let mut server = Server::of_state(POSTGRES, &state).unwrap();
+
+            before.apply_report(&mut server, "b");
+
+            assert_eq!(describe_peer(&server, "b").unwrap(), format!("the sync of postgres, with {expected}"));
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Plans for small clusters, with the actions applied as hosts and the scheduler would.
 
-use flynn_inventory::Inventory;
+use flynn_inventory::{Inventory, PeerData};
 use flynn_types::controller::VolumeState;
 use flynn_types::host::VolumeInfo;
 use flynn_types::inventory::DataRecords;
@@ -276,6 +276,19 @@ fn a_removal_lists_the_only_peer_of_a_database_and_the_snapshots_that_a_drain_ha
             "box: the snapshots of the volume  of web (1)".to_owned(),
         ]
     );
+}
+
+#[test]
+fn a_removal_lists_the_database_whose_other_peer_is_still_making_its_first_copy() {
+    let mut view = without_jobs(&["a", "b"]);
+    add_volume(&mut view, "a", "keys", DEDICATED, "valkey");
+    add_volume(&mut view, "b", "copy", DEDICATED, "valkey");
+    let sync = Peer { host: "b".into(), role: Role::Sync, data: Some(PeerData::Unconfirmed), ..Peer::default() };
+    view.databases.push(Database { service: DEDICATED.into(), peers: vec![sync], ..Database::default() });
+
+    let losses = removal(&view, "a").losses;
+
+    assert!(losses[0].starts_with("box: perhaps all data of its deleted redis database"), "{losses:?}");
 }
 
 #[test]

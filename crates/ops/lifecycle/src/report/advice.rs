@@ -179,6 +179,12 @@ impl Report {
         for ((app, kind), reason) in &records.waiting_jobs {
             self.warn(format!("a job of {app}.{kind} does not run: {reason}"), self.remedy_for_job(app, reason));
         }
+        for app in &records.half_restored_apps {
+            self.warn(
+                format!("the restore of {app} is unfinished, so the app may be stopped, and backups skip its data"),
+                "unless that restore is still running, repeat its command",
+            );
+        }
 
         let mut certificates = records.certificates;
         certificates.retain(|(row, _)| row.expires_at < now + TimeDelta::days(CERTIFICATE_WARNING_DAYS));

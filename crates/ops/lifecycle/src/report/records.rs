@@ -19,6 +19,9 @@ const PASSING_REASONS: [&str; 6] = [
     "a job of another release",
 ];
 
+/// `flynn cluster restore` gives an app this metadata while it has stopped the app for the switch.
+const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
+
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) certificates: Vec<(CertificateRow, CertificateSource)>,
@@ -28,6 +31,8 @@ pub(super) struct Records {
     pub(super) stored_backups: Option<flynn_types::backup::BackupOverview>,
     /// The reason why a job does not run, by the name of its app and its process type.
     pub(super) waiting_jobs: BTreeMap<(String, String), String>,
+    /// The names of the apps that a restore is switching, or was switching when it was interrupted.
+    pub(super) half_restored_apps: Vec<String>,
 }
 
 /// Each source has its own command to replace a certificate.
@@ -42,6 +47,9 @@ impl Records {
         let apps: BTreeMap<_, _> = controller.apps().await.ok()?.into_iter().map(|app| (app.id.clone(), app)).collect();
         let mut records = Self::default();
         records.read_certificates(&controller, &apps).await?;
+
+        let half_restored = apps.values().filter(|app| app.meta.contains_key(UNFINISHED_RESTORE));
+        records.half_restored_apps = half_restored.map(|app| app.name.clone()).collect();
 
         // `flynn cluster backup` writes its file without the controller, and leaves a note.
         let backup = controller.last_backup().await.ok()?.filter(|backup| backup.error.is_empty());
