@@ -72,14 +72,16 @@ impl Key {
         Recipients(vec![Box::new(self.0.to_public())])
     }
 
-    /// The reader fails if the input was cut or changed. The input of another key gives [`io::ErrorKind::PermissionDenied`].
+    /// The reader fails with [`io::ErrorKind::UnexpectedEof`] or [`io::ErrorKind::InvalidData`] if the input was cut or changed.
+    /// The input of another key gives [`io::ErrorKind::PermissionDenied`].
     pub fn decrypt(&self, input: impl io::BufRead) -> io::Result<impl Read> {
         let plain = Decryptor::new_buffered(input).and_then(|decryptor| decryptor.decrypt([&self.0 as _].into_iter()));
         plain.map_err(|err| match err {
             age::DecryptError::NoMatchingKeys => {
                 io::Error::new(io::ErrorKind::PermissionDenied, "it was encrypted with another key")
             }
-            other => io::Error::other(other.to_string()),
+            age::DecryptError::Io(err) => err,
+            other => io::Error::new(io::ErrorKind::InvalidData, other.to_string()),
         })
     }
 }

@@ -68,7 +68,8 @@ pub enum Event<'a> {
 pub fn read(input: impl Read, mut handle: impl FnMut(Event<'_>) -> io::Result<()>) -> io::Result<()> {
     let mut tar = tar::Archive::new(input);
     let mut open: Option<(String, Sha256)> = None;
-    let changed = |name: &str| io::Error::other(crate::ArchiveError::Changed(name.to_owned()));
+    let changed =
+        |name: &str| io::Error::new(io::ErrorKind::InvalidData, crate::ArchiveError::Changed(name.to_owned()));
 
     for entry in tar.entries()? {
         let entry = entry?;
@@ -97,7 +98,10 @@ pub fn read(input: impl Read, mut handle: impl FnMut(Event<'_>) -> io::Result<()
 
     // The library stops after the first half of the end, and also accepts an archive without one.
     if io::copy(&mut tar.into_inner(), &mut io::sink())? < END.len() as u64 / 2 || open.is_some() {
-        return Err(io::Error::other(crate::ArchiveError::Incomplete("too early".to_owned())));
+        return Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            crate::ArchiveError::Incomplete("too early".to_owned()),
+        ));
     }
     Ok(())
 }

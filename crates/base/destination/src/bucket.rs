@@ -1,6 +1,7 @@
 //! Writes, reads and deletes the encrypted objects of a destination.
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 
@@ -16,6 +17,8 @@ use crate::upload::Uploader;
 use crate::{names, providers, restic};
 
 const MIN_PART_BYTES: u64 = 8 << 20;
+/// A stream buffers four chunks. In slices of this size, a download is one part ahead of its reader instead of four.
+const SLICE_BYTES: usize = 2 << 20;
 /// Half of what stores allow for one object.
 const PLANNED_PARTS: u64 = 5000;
 
@@ -28,9 +31,28 @@ pub struct Bucket {
     key: Key,
 }
 
-/// The library's messages already have their causes, and may quote a whole page.
-pub(crate) fn store_error(err: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("the destination failed: {:.500}", err.to_string().replace(char::is_control, " ")))
+/// The error codes of S3, Google and Azure that a wrong setting causes, with their meanings.
+const MISTAKES: [(&str, &str); 6] = [
+    ("NoSuchBucket", "the bucket does not exist"),
+    ("ContainerNotFound", "the container does not exist"),
+    ("InvalidAccessKeyId", "the store does not know AWS_ACCESS_KEY_ID"),
+    ("SignatureDoesNotMatch", "the store refuses the secret of the credentials"),
+    ("AuthorizationHeaderMalformed", "the bucket may be in another region than S3_REGION"),
+    ("AuthenticationFailed", "the store refuses the credentials"),
+];
+
+/// The library's messages may quote a whole page, and lack the reason why a connection has failed.
+pub(crate) fn store_error(err: object_store::Error) -> io::Error {
+    let details = err.to_string().replace(char::is_control, " ");
+    let causes = std::iter::successors(err.source(), |cause| (*cause).source());
+    let root_cause = causes.last().map(ToString::to_string).filter(|cause| !err.to_string().contains(cause));
+
+    let mistake = MISTAKES.iter().find(|(code, _)| details.contains(&format!("<Code>{code}<")));
+    let meaning = mistake.map(|(_, meaning)| (*meaning).to_owned());
+    match meaning.or(root_cause) {
+        Some(reason) => io::Error::other(format!("the destination failed: {reason:.200} ({details:.300})")),
+        None => io::Error::other(format!("the destination failed: {details:.500}")),
+    }
 }
 
 impl Bucket {
@@ -79,7 +101,9 @@ impl Bucket {
             for start in (0..size).step_by(MIN_PART_BYTES as usize) {
                 let part =
                     store.get_range(&path, start..size.min(start + MIN_PART_BYTES)).await.map_err(store_error)?;
-                output.0.send(part).await.map_err(io::Error::other)?;
+                for slice in part.chunks(SLICE_BYTES) {
+                    output.0.send(part.slice_ref(slice)).await.map_err(io::Error::other)?;
+                }
             }
             Ok(())
         });
@@ -94,7 +118,15 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn list(&self, folder: &str) -> io::Result<BTreeSet<String>> {
+    pub async fn has(&self, name: &str) -> io::Result<bool> {
+        match self.store.head(&name.into()).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            found => found.map(|_| true).map_err(store_error),
+        }
+    }
+
+    /// Returns the whole names of all objects below a folder.
+    pub async fn list(&self, folder: &str) -> io::Result<BTreeSet<String>> {
         let objects = self.store.list(Some(&folder.into()));
         objects.map_ok(|object| object.location.to_string()).try_collect().await.map_err(store_error)
     }
@@ -120,24 +152,18 @@ impl Bucket {
 
     /// Returns a backup with the copies of all its items, from nothing but the bucket.
     ///
-    /// Unless somebody has named the backup, each item gets its newest usable copy, even if that is newer than the backup.
-    pub async fn whole_backup(&self, id: &str, is_named: bool) -> io::Result<Chunks> {
+    /// An item that has no copy in this backup gets an earlier one.
+    pub async fn whole_backup(&self, id: &str) -> io::Result<Chunks> {
         let archive = self.read(&names::archive(id)).await?;
         let (bucket, id) = (self.clone(), id.to_owned());
-        Ok(copies::assemble(id.clone(), archive, None, move |item| {
-            bucket.clone().open_copy(id.clone(), is_named, item)
-        }))
+        Ok(copies::assemble(id.clone(), archive, None, move |item| bucket.clone().open_copy(id.clone(), item)))
     }
 
-    pub(crate) async fn open_copy(
-        self,
-        id: String,
-        is_named: bool,
-        item: String,
-    ) -> io::Result<Option<(Candidate, ItemData)>> {
+    /// Opens an item's copy in the backup `id`, or else its best earlier one.
+    pub async fn open_copy(self, id: String, item: String) -> io::Result<Option<(Candidate, ItemData)>> {
         let listing = self.list(&format!("{}/{item}", names::ITEMS_FOLDER)).await?;
         let candidates = names::candidates(&listing, &id, &item);
-        let Some(chosen) = copies::choose(candidates, is_named.then_some(&id)) else { return Ok(None) };
+        let Some(chosen) = copies::choose(candidates, Some(&id)) else { return Ok(None) };
 
         let archive = self.read(&names::copy(&chosen.backup, &item)).await?;
         let copy = ItemData::from_archive(archive).await?;

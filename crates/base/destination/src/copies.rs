@@ -72,8 +72,10 @@ pub fn choose(mut candidates: Vec<Candidate>, named: Option<&str>) -> Option<Can
 ///
 /// `open` is asked only for the items of `app`, if that is given. An item without a copy is left out, and the contents say so.
 /// A stored backup of an earlier release has all its items already, and keeps them.
+///
+/// The contents also name each copy that is from another backup than `id`. A caller that reports this itself passes no id.
 pub fn assemble<F>(
-    id: String,
+    id: impl Into<Option<String>>,
     archive: Chunks,
     app: Option<String>,
     open: impl Fn(String) -> F + Send + 'static,
@@ -81,6 +83,7 @@ pub fn assemble<F>(
 where
     F: Future<Output = io::Result<Option<(Candidate, ItemData)>>> + Send,
 {
+    let id = id.into();
     ArchiveWriter::stream(|writer| async move {
         let (mut contents, mut items) = pass_on_members(archive, &writer).await?;
         items.retain(|item| app.as_ref().is_none_or(|app| item.apps.contains(app)));
@@ -103,7 +106,7 @@ where
             contents.databases.extend(copy.contents.databases);
             contents.volumes.extend(copy.contents.volumes);
             contents.left_out.extend(copy.contents.left_out.iter().map(|text| format!("{text} ({description})")));
-            if chosen.backup != id {
+            if id.as_ref().is_some_and(|id| *id != chosen.backup) {
                 let note = format!("its own copy of {description}, so the copy of {} is used", chosen.backup);
                 contents.left_out.push(note);
             }

@@ -37,7 +37,7 @@ pub fn split(archive: Chunks) -> mpsc::Receiver<io::Result<(String, Chunks)>> {
         });
 
         if let Err(err) = outcome {
-            let unreadable = || io::Error::other(format!("the backup cannot be read back: {err}"));
+            let unreadable = || io::Error::new(err.kind(), format!("the backup cannot be read back: {err}"));
             let _ = current.map(|member| member.blocking_send(Err(unreadable())));
             let _ = members.blocking_send(Err(unreadable()));
         }

@@ -75,8 +75,8 @@ pub fn writer_of(id: &str) -> &str {
     id.rsplit('-').next().unwrap_or_default()
 }
 
-/// Returns the ids of the backups that have both their archive and their proof, from a listing of [`FOLDER`].
-pub(crate) fn good_backups(listing: &BTreeSet<String>) -> Vec<String> {
+/// Returns the ids of the backups that have both their archive and their proof, from a listing of their folder.
+pub fn good_backups(listing: &BTreeSet<String>) -> Vec<String> {
     let ids = listing.iter().filter_map(|name| id_of(name));
     ids.filter(|id| listing.contains(&proof(id))).map(str::to_owned).collect()
 }
@@ -84,7 +84,7 @@ pub(crate) fn good_backups(listing: &BTreeSet<String>) -> Vec<String> {
 /// Returns the copies in the listing of an item's folder that come from the same cluster as the backup `id`.
 ///
 /// A rehearsal has the same items as the real cluster, but not their later data.
-pub(crate) fn candidates(listing: &BTreeSet<String>, id: &str, item: &str) -> Vec<Candidate> {
+pub fn candidates(listing: &BTreeSet<String>, id: &str, item: &str) -> Vec<Candidate> {
     let mut candidates = Vec::new();
     for backup in listing.iter().filter_map(|name| id_of(name)) {
         if writer_of(backup) == writer_of(id) {

@@ -2,7 +2,7 @@
 //!
 //! An id only says when a backup was requested. Its items may be read hours later, so the time of a copy comes from its archive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::copies::{self, Candidate, ItemData};
 use crate::streams::{self, Chunks};
-use crate::{Bucket, names};
+use crate::{Bucket, log_index, names};
 
 /// The place of the octal digits of the time in a header of a tar file.
 const TAR_TIME: std::ops::Range<usize> = 136..147;
@@ -40,7 +40,8 @@ fn may_be_before(id: &str, time: Option<DateTime<Utc>>) -> bool {
 /// Returns the newest of the good backups, unless two clusters have worked side by side. The error has a backup of each.
 ///
 /// A rehearsal that has made one backup looks like a successor, except that the real cluster has archived logs since.
-fn newest_backup(mut good: Vec<String>, generations: &[String]) -> Result<Option<String>, [String; 2]> {
+/// `signs_of_life` are ids with the times at which writers did so.
+fn newest_backup(mut good: Vec<String>, signs_of_life: &[String]) -> Result<Option<String>, [String; 2]> {
     good.sort();
     let Some(newest) = names::newest(good.clone())? else { return Ok(None) };
 
@@ -48,7 +49,7 @@ fn newest_backup(mut good: Vec<String>, generations: &[String]) -> Result<Option
     let Some(position) = good.iter().rposition(is_other) else { return Ok(Some(newest)) };
     let (other, first_own) = (&good[position], &good[position + 1]);
 
-    let has_lived_on = generations.iter().any(|id| names::writer_of(id) == names::writer_of(other) && id > first_own);
+    let has_lived_on = signs_of_life.iter().any(|id| names::writer_of(id) == names::writer_of(other) && id > first_own);
     if has_lived_on { Err([newest, other.clone()]) } else { Ok(Some(newest)) }
 }
 
@@ -56,16 +57,41 @@ impl Bucket {
     /// Returns the writer of the last good backup before a time. If all backups are later, returns that of the first one.
     pub async fn writer_at(&self, time: Option<DateTime<Utc>>) -> io::Result<String> {
         let mut good = self.good_backups().await?;
-        let first = good.first().cloned().ok_or_else(|| io::Error::other("it has no good backup"))?;
+        let first = good
+            .first()
+            .cloned()
+            .ok_or_else(|| io::Error::other("it has no good backup. Does the URL end with the cluster's folder?"))?;
         good.retain(|id| may_be_before(id, time));
 
-        match newest_backup(good, &self.log_index_generations().await?) {
+        let signs_of_life = self.signs_of_life(&good).await?;
+        match newest_backup(good, &signs_of_life) {
             Ok(id) => Ok(names::writer_of(&id.unwrap_or(first)).to_owned()),
             Err([one, other]) => Err(io::Error::other(format!(
                 "two clusters have written there side by side: choose {one} or {other} with --backup-id, \
                  and add --at with a time or with latest"
             ))),
         }
+    }
+
+    /// Returns an id for each time at which the writer of one of these backups has begun an index, or has ended its log.
+    async fn signs_of_life(&self, backups: &[String]) -> io::Result<Vec<String>> {
+        let writers: BTreeSet<_> = backups.iter().map(|id| names::writer_of(id)).collect();
+        if writers.len() < 2 {
+            return Ok(Vec::new());
+        }
+
+        let mut signs = self.log_index_generations().await?;
+        for writer in writers {
+            let summary = match self.log_summary(writer).await {
+                Ok(summary) => summary,
+                // The index of a cluster from long ago must not stand in the way. It may have a former key.
+                Err(err) if streams::is_damage(&err) || err.kind() == io::ErrorKind::PermissionDenied => continue,
+                Err(err) => return Err(err),
+            };
+            let end = summary.ranges.values().flatten().filter_map(|range| range.to.0).max();
+            signs.extend(end.map(|end| log_index::generation_id(end, writer)));
+        }
+        Ok(signs)
     }
 
     /// Returns a writer's last good copy of the platform before a time.
@@ -92,7 +118,7 @@ impl Bucket {
 
         let (bucket, platform, collected) = (self.clone(), id.to_owned(), times.clone());
         let open = move |item| bucket.clone().open_copy_before(platform.clone(), item, time, collected.clone());
-        Ok((copies::assemble(id.to_owned(), archive, None, open), times))
+        Ok((copies::assemble(None, archive, None, open), times))
     }
 
     async fn open_copy_before(
@@ -107,7 +133,7 @@ impl Bucket {
         times.0.lock().unwrap_or_else(PoisonError::into_inner).insert(item.clone(), written_at);
 
         match chosen {
-            Some((id, _)) => self.open_copy(id, true, item).await,
+            Some((id, _)) => self.open_copy(id, item).await,
             None => Ok(None),
         }
     }

@@ -70,6 +70,11 @@ where
     body.map_err(io::Error::other).boxed()
 }
 
+/// Returns whether a stored file was changed or cut off. A failure to fetch the file has another kind of error.
+pub fn is_damage(err: &io::Error) -> bool {
+    matches!(err.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+}
+
 /// Reads a stream on a thread of its own.
 pub async fn consume<T: Send + 'static>(
     input: Chunks,

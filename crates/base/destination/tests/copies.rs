@@ -1,6 +1,6 @@
 //! A lost cluster's backup is put together from the copies in its bucket, or in a host's folder.
 
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use flynn_destination::streams::{self, Chunks};
 use flynn_destination::{ArchiveWriter, Bucket, host_folder, names};
 use flynn_test_buckets::{Bucket as TestBucket, CloudProvider};
 use flynn_types::backup::{Contents, Destination, SavedVolume};
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 
 fn open(store: &TestBucket, key: String) -> Bucket {
@@ -81,16 +81,18 @@ async fn each_item_comes_back_from_its_own_newest_usable_copy() {
     }
     bucket.write(&names::unproven_mark("2-real", "unproven"), streams::from_bytes(""), 0).await.unwrap();
 
-    let (items, left_out) = items_of(bucket.whole_backup("2-real", false).await.unwrap()).await;
+    let (items, left_out) = items_of(bucket.whole_backup_before("2-real", None).await.unwrap().0).await;
     assert_eq!(items, ["fine 3-real", "failed 1-real", "unproven 1-real"]);
     assert!(left_out.contains(&"never, which has no copy".to_owned()), "{left_out:?}");
 
-    let (items, left_out) = items_of(bucket.whole_backup("2-real", true).await.unwrap()).await;
+    let (items, left_out) = items_of(bucket.whole_backup("2-real").await.unwrap()).await;
     assert_eq!(items, ["fine 2-real", "failed 1-real", "unproven 2-real"]);
     assert!(left_out.contains(&"a good copy of unproven, so an unproven copy is used".to_owned()), "{left_out:?}");
 
     bucket.delete(&names::archive("2-real")).await.unwrap();
     assert_eq!(bucket.good_backups().await.unwrap(), ["1-real"]);
+    assert!(bucket.has(&names::archive("1-real")).await.unwrap());
+    assert!(!bucket.has(&names::archive("2-real")).await.unwrap());
     assert!(!bucket.has_other_key().await.unwrap());
     assert!(open(&store, Key::generate()).has_other_key().await.unwrap());
 }
@@ -126,7 +128,9 @@ async fn a_restore_to_a_time_takes_no_copy_that_a_long_backup_has_made_after_tha
     assert_eq!(bucket.platform_before("a", time).await.unwrap().unwrap().id, long);
 
     let (archive, times) = bucket.whole_backup_before(long, time).await.unwrap();
-    assert_eq!(items_of(archive).await.0, ["quick 2002-a", "slow 2001-a", "new 2002-a"]);
+    let (items, left_out) = items_of(archive).await;
+    assert_eq!(items, ["quick 2002-a", "slow 2001-a", "new 2002-a"]);
+    assert!(left_out.is_empty(), "the times say which copies are used: {left_out:?}");
     let times = times.take();
     assert!(times["slow"] < time && times["new"] >= time, "{times:?}");
 }
@@ -166,6 +170,29 @@ async fn the_index_of_the_logs_has_the_newest_rows_up_to_a_missing_object() {
     assert!(bucket.read("log-index/1-real/0.gz.age").await.is_ok(), "a cluster deletes only its own index");
 }
 
+#[tokio::test]
+async fn after_a_rehearsal_with_one_backup_the_operator_has_to_choose_the_cluster() {
+    let store = TestBucket::create(CloudProvider::S3, "rehearsal");
+    let bucket = open(&store, Key::generate());
+    for id in ["2030-06-30_030000-real", "2030-06-30_120000-rehearsal"] {
+        bucket.write(&names::archive(id), platform(&[]), 0).await.unwrap();
+        bucket.write(&names::proof(id), streams::from_bytes(""), 0).await.unwrap();
+    }
+    let archive_until = async |number: usize, time: &str| {
+        let summary = json!({ "ranges": { "db": [{ "from": "2030-06-30T01:00:00Z", "to": time }] } });
+        let summary: Summary = serde_json::from_value(summary).unwrap();
+        let generation = "2030-06-30_010000.000000-real";
+        bucket.write_log_index(generation, number, &summary, streams::from_bytes("")).await.unwrap();
+    };
+
+    // So far, the second cluster looks like the successor of a lost one.
+    archive_until(0, "2030-06-30T11:00:00Z").await;
+    assert_eq!(bucket.writer_at(None).await.unwrap(), "rehearsal");
+
+    archive_until(1, "2030-06-30T13:00:00Z").await;
+    assert!(bucket.writer_at(None).await.unwrap_err().to_string().contains("side by side"));
+}
+
 async fn store_on_host(backups: &Path, id: &str, archive: Chunks) {
     std::fs::create_dir(backups.join(id)).unwrap();
     std::fs::write(backups.join(id).join("cluster.tar"), bytes_of(archive).await.unwrap()).unwrap();
@@ -188,13 +215,68 @@ async fn the_folder_of_a_host_is_a_whole_backup_but_its_first_file_is_not() {
 }
 
 #[tokio::test]
+async fn the_folder_of_a_host_has_the_last_copy_of_a_database_that_was_lost_before_the_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    store_on_host(folder.path(), "3-a", platform(&[])).await;
+    for id in ["1-a", "2-a"] {
+        store_on_host(folder.path(), &names::on_host(id, "lost"), copy("lost", id)).await;
+    }
+
+    let file = folder.path().join("3-a/cluster.tar");
+    let (_, copy) = host_folder::open_copy(&file, "lost").await.unwrap().unwrap();
+
+    assert_eq!(bytes_of(copy.data).await.unwrap(), b"2-a");
+    assert!(host_folder::open_copy(&file, "unknown").await.unwrap().is_none());
+}
+
+#[tokio::test]
 async fn a_changed_copy_is_noticed() {
     let mut bytes = bytes_of(copy("uploads", "the files")).await.unwrap();
     let at = bytes.windows(9).position(|window| window == b"the files").unwrap();
     bytes[at] ^= 1;
 
     let copy = ItemData::from_archive(streams::from_bytes(bytes)).await.unwrap();
-    assert!(bytes_of(copy.data).await.unwrap_err().to_string().contains("cannot be read back"));
+    let err = bytes_of(copy.data).await.unwrap_err();
+    assert!(streams::is_damage(&err) && err.to_string().contains("cannot be read back"), "{err:?}");
+}
+
+#[tokio::test]
+async fn a_download_that_breaks_off_is_not_taken_for_a_damaged_copy() {
+    let key: Key = Key::generate().parse().unwrap();
+    let mut encrypting = key.recipients().encrypt(Vec::new()).unwrap();
+    encrypting.write_all(&bytes_of(copy("uploads", "the files")).await.unwrap()).unwrap();
+    let stored = encrypting.finish().unwrap();
+
+    let read = async |download: Chunks| {
+        let key = key.clone();
+        let plain = streams::transform(download, move |input, output| {
+            std::io::copy(&mut key.decrypt(input)?, output).map(drop)
+        });
+        bytes_of(ItemData::from_archive(plain).await?.data).await
+    };
+
+    // One length ends in the header of age, and the other in the data.
+    for length in [30, stored.len() - 30] {
+        let start = || streams::from_bytes(stored[..length].to_vec());
+        assert!(streams::is_damage(&read(start()).await.unwrap_err()), "{length}");
+
+        let reset =
+            streams::from_body(futures_util::stream::iter([Err(std::io::Error::from(ErrorKind::UnexpectedEof))]));
+        assert!(!streams::is_damage(&read(start().chain(reset).boxed()).await.unwrap_err()), "{length}");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_who_mistypes_the_bucket_learns_that_it_does_not_exist() {
+    let store = TestBucket::create(CloudProvider::ALL[0], "mistyped");
+    let var = |name: &str| match name {
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
+        _ => (name == "S3_ENDPOINT").then(|| store.endpoint(store.port())),
+    };
+    let bucket = Bucket::open(&Destination::from_vars("s3://absent/shop", Key::generate().into(), var)).unwrap();
+
+    let message = bucket.check().await.unwrap_err().to_string();
+    assert!(message.starts_with("the destination failed: the bucket does not exist"), "{message}");
 }
 
 #[tokio::test]

@@ -1,33 +1,42 @@
 //! Writes the archive of a backup as a stream, in the layouts of `flynn_backup::complete`.
 
 use std::collections::BTreeSet;
+use std::io;
 
 use flynn_backup::cluster::{APPS, DUMPS};
-use flynn_backup::complete::{CONTENTS, ITEMS, ListedItem, PLATFORM, WITHOUT_INSTANCES};
+use flynn_backup::complete::{self, CONTENTS, FAILED_SUFFIX, ITEMS, ListedItem, PLATFORM, WITHOUT_INSTANCES};
+use flynn_backup_plan::copies::{Precision, is_unwanted};
 use flynn_core::{ApiState, network};
 use flynn_destination::ArchiveWriter;
 use flynn_destination::streams::{self, Chunks};
 use flynn_store as store;
 use flynn_store::{Error, Result};
 use flynn_types::backup::{BackupOptions, Contents, ItemKind};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::oneshot;
 
 use crate::failure::failure;
-use crate::items::{self, Item, Listing, Precision, VolumeFormat};
+use crate::items::{self, Item, Listing, VolumeFormat};
 use crate::{job, system_apps};
 
 /// Scripts know these words from earlier clients.
 const PLATFORM_FAILURE: &str = "error dumping postgres database: error running postgres export";
 
 /// Returns one archive with all data, for `flynn cluster backup`.
-pub(crate) fn whole(api: &ApiState, options: BackupOptions) -> Chunks {
+///
+/// Only a caller that looks at the contents may set `skips_unreadable`. Any other would take the archive for a complete one.
+pub(crate) fn whole(api: &ApiState, options: BackupOptions, skips_unreadable: bool) -> Chunks {
     let api = api.clone();
     ArchiveWriter::stream(|writer| async move {
         let (mut contents, items) = add_platform(&api, &writer).await?;
         for item in items {
-            if let Err(err) = add_item(&api, &writer, &item, options, &mut contents).await {
-                return Err(failure(format!("cannot back up {}: {}", item.listed.description, err.message())).into());
+            let Err(err) = add_item(&api, &writer, &item, options, &mut contents).await else { continue };
+
+            let (description, reason) = (&item.listed.description, err.message());
+            if !skips_unreadable {
+                return Err(failure(format!("cannot back up {description}: {reason}")).into());
             }
+            complete::leave_out_unreadable(&mut contents, description, &reason);
         }
         writer.add_json(CONTENTS, &contents).await
     })
@@ -106,7 +115,7 @@ async fn add_item(
         contents.left_out.push(format!("{description}, which was deleted during the backup"));
     } else {
         let copy = item.read(api, Precision::BestEffort, VolumeFormat::CompressedStream).await?;
-        writer.add(&copy.member()?, copy.data).await?;
+        add_data(writer, &copy.member()?, copy.data).await?;
         contents.databases.extend(copy.contents.databases);
         contents.volumes.extend(copy.contents.volumes);
         contents.left_out.extend(copy.contents.left_out.iter().map(|text| format!("{text} ({description})")));
@@ -114,8 +123,23 @@ async fn add_item(
     Ok(())
 }
 
-pub(crate) fn is_unwanted(item: &ListedItem, options: BackupOptions) -> bool {
-    item.kind == ItemKind::Volume && options.without_volumes
+/// Adds a member. If its data breaks off, this fails, but leaves an archive that can take more members.
+async fn add_data(writer: &ArchiveWriter, member: &str, data: Chunks) -> io::Result<()> {
+    let (failed, mut error) = oneshot::channel();
+    let until_error = stream::unfold((data, failed), |(mut data, failed)| async move {
+        match data.try_next().await {
+            Ok(chunk) => Some((Ok(chunk?), (data, failed))),
+            Err(err) => {
+                let _ = failed.send(err); // the backup may have been given up
+                None
+            }
+        }
+    });
+    writer.add(member, until_error.boxed()).await?;
+
+    let Ok(err) = error.try_recv() else { return Ok(()) };
+    writer.add(&format!("{member}{FAILED_SUFFIX}"), streams::from_bytes(format!("{err}\n"))).await?;
+    Err(err)
 }
 
 /// Returns whether the item is a database that has been deleted since its listing.
@@ -140,4 +164,34 @@ async fn other_omissions(api: &ApiState) -> Result<Vec<String>> {
         left_out.push("the deleted apps and resources that `flynn undelete` lists".to_owned());
     }
     Ok(left_out)
+}
+
+#[cfg(test)]
+mod tests {
+    use flynn_types::backup::SavedVolume;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_dump_that_breaks_off_costs_the_next_item_nothing() {
+        let archive = ArchiveWriter::stream(|writer| async move {
+            for member in [APPS, PLATFORM] {
+                writer.add(member, streams::from_bytes("{}")).await?;
+            }
+            let (mut contents, volume) = (Contents::default(), SavedVolume::default());
+
+            let broken = streams::from_bytes(vec![0; 3 << 20]).chain(stream::iter([Err(io::Error::other("lost"))]));
+            let err = add_data(&writer, "orders.dump", broken.boxed()).await.unwrap_err();
+            complete::leave_out_unreadable(&mut contents, "orders", &err.to_string());
+
+            add_data(&writer, &volume.member(), streams::from_bytes("files")).await?;
+            contents.volumes.push(volume);
+            writer.add_json(CONTENTS, &contents).await
+        });
+
+        let contents = streams::consume(archive, |input| complete::verify(input, |_| {})).await.unwrap();
+
+        assert_eq!(Vec::from_iter(complete::unreadable_items(&contents)), [("orders", "lost")]);
+        assert!(contents.is_incomplete && contents.volumes.len() == 1);
+    }
 }

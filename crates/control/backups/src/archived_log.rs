@@ -1,38 +1,17 @@
 //! `archived_logs` and `archive_failures`.
 
+use std::collections::BTreeSet;
+
 use chrono::{DateTime, Utc};
+use flynn_backup_plan::logs::times::{self, BaseCopy};
+use flynn_backup_plan::logs::{Addition, Archived};
 use flynn_store::{Result, all};
 use flynn_types::backup::TimeRange;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
-/// A base copy, or a piece of a log. The migration explains the fields.
-#[derive(Clone)]
-pub(crate) struct Archived {
-    pub(crate) id: Uuid,
-    pub(crate) instance: String,
-    pub(crate) series: Uuid,
-    pub(crate) origin: String,
-    pub(crate) is_base: bool,
-    pub(crate) position: u64,
-    pub(crate) file_start: u64,
-    pub(crate) at: DateTime<Utc>,
-}
-
-/// The columns that no replay needs.
-#[derive(Default)]
-pub(crate) struct Details {
-    pub(crate) size_bytes: u64,
-    /// The end of the former series and the reason, in the first piece of the next.
-    pub(crate) gap: Option<(DateTime<Utc>, &'static str)>,
-}
-
-impl Archived {
-    pub(crate) fn object_name(&self) -> String {
-        format!("logs/{}/{}/{}.gz.age", self.instance, self.series, self.id)
-    }
-}
+use crate::logged_databases;
 
 fn archived(row: &PgRow) -> sqlx::Result<Archived> {
     Ok(Archived {
@@ -44,18 +23,26 @@ fn archived(row: &PgRow) -> sqlx::Result<Archived> {
         position: row.try_get::<i64, _>("position")?.cast_unsigned(),
         file_start: row.try_get::<i64, _>("file_start")?.cast_unsigned(),
         at: row.try_get("at")?,
+        usable_until: row.try_get("usable_until")?,
     })
 }
 
-/// Returns the servers that have a log and the database of an app.
-pub(crate) async fn instances(sql: &mut PgConnection) -> Result<Vec<String>> {
-    let names = sqlx::query_scalar(
-        "SELECT DISTINCT coalesce(substring(external_id FROM '^/instances/([^/]+)/'), 'postgres')
-         FROM resources r JOIN providers p USING (provider_id) JOIN app_resources USING (resource_id) JOIN apps a USING (app_id)
-         WHERE r.deleted_at IS NULL AND a.meta->>'flynn-system-app' IS DISTINCT FROM 'true'
-           AND (external_id ~ '^/instances/flynn-(postgres|mariadb)-' OR p.url = 'http://postgres-api.discoverd/databases')",
-    );
-    Ok(names.fetch_all(sql).await?)
+/// Returns the servers that have any record.
+pub(crate) async fn instances(sql: &mut PgConnection) -> Result<BTreeSet<String>> {
+    let names: Vec<String> = sqlx::query_scalar("SELECT DISTINCT instance FROM archived_logs").fetch_all(sql).await?;
+    Ok(names.into_iter().collect())
+}
+
+pub(crate) async fn list(sql: &mut PgConnection, instance: &str) -> Result<Vec<Archived>> {
+    let rows = sqlx::query("SELECT * FROM archived_logs WHERE instance = $1 ORDER BY at");
+    Ok(all(&rows.bind(instance).fetch_all(sql).await?, archived)?)
+}
+
+/// Keeps others from adding records of this server until the transaction ends.
+pub(crate) async fn lock(sql: &mut PgConnection, instance: &str) -> Result<()> {
+    let lock = sqlx::query("SELECT pg_advisory_xact_lock(hashtext('archived_logs'), hashtext($1))");
+    lock.bind(instance).execute(sql).await?;
+    Ok(())
 }
 
 pub(crate) async fn newest(sql: &mut PgConnection, instance: &str, is_base: bool) -> Result<Option<Archived>> {
@@ -66,7 +53,8 @@ pub(crate) async fn newest(sql: &mut PgConnection, instance: &str, is_base: bool
 }
 
 /// A piece that exists only gets the later time.
-pub(crate) async fn save(sql: &mut PgConnection, new: &Archived, details: &Details) -> Result<()> {
+pub(crate) async fn save(sql: &mut PgConnection, addition: &Addition) -> Result<()> {
+    let new = &addition.archived;
     let upsert = sqlx::query(
         "INSERT INTO archived_logs (id, instance, series, origin, is_base, position, file_start, at, size_bytes, gap_from, gap_reason)
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, coalesce($11, '')) ON CONFLICT (id) DO UPDATE SET at = $8",
@@ -74,8 +62,8 @@ pub(crate) async fn save(sql: &mut PgConnection, new: &Archived, details: &Detai
     let upsert = upsert.bind(new.id).bind(&new.instance).bind(new.series).bind(&new.origin).bind(new.is_base);
     let upsert = upsert.bind(new.position.cast_signed()).bind(new.file_start.cast_signed()).bind(new.at);
 
-    let (gap_from, gap_reason) = details.gap.unzip();
-    upsert.bind(details.size_bytes.cast_signed()).bind(gap_from).bind(gap_reason).execute(sql).await?;
+    let (gap_from, gap_reason) = addition.gap.unzip();
+    upsert.bind(addition.size_bytes.cast_signed()).bind(gap_from).bind(gap_reason).execute(sql).await?;
     Ok(())
 }
 
@@ -88,42 +76,33 @@ pub(crate) async fn is_outgrown(sql: &mut PgConnection, base: &Archived) -> Resu
     Ok(query.bind(base.id).bind(base.series).bind(base.at).fetch_one(sql).await?)
 }
 
-/// Returns the times after `since` that can be restored, oldest first, rounded inwards to seconds.
+/// Oldest first. Reads no pieces, because the index asks all the time.
+pub(crate) async fn base_copies(sql: &mut PgConnection, instance: &str) -> Result<Vec<BaseCopy>> {
+    let rows = sqlx::query(
+        "SELECT *, (SELECT max(at) FROM archived_logs WHERE series = base.series AND NOT is_base) AS log_end
+         FROM archived_logs base WHERE instance = $1 AND is_base ORDER BY at",
+    );
+    let rows = rows.bind(instance).fetch_all(sql).await?;
+    Ok(all(&rows, |row| Ok(BaseCopy { record: archived(row)?, log_end: row.try_get("log_end")? }))?)
+}
+
+/// Returns the times after `since` that can be restored, oldest first.
 pub(crate) async fn ranges(sql: &mut PgConnection, instance: &str, since: DateTime<Utc>) -> Result<Vec<TimeRange>> {
-    let rows = sqlx::query_as::<_, (DateTime<Utc>, DateTime<Utc>)>(
-        "SELECT * FROM (
-            SELECT date_trunc('second', greatest(min(at), $2)) + '1 s' AS first,
-                   (SELECT date_trunc('second', max(at)) FROM archived_logs WHERE series = base.series AND NOT is_base) AS last
-            FROM archived_logs base WHERE instance = $1 AND is_base GROUP BY series
-         ) ranges WHERE first <= last ORDER BY first",
-    );
-    let rows = rows.bind(instance).bind(since).fetch_all(sql).await?;
-    Ok(rows.into_iter().map(|(from, to)| TimeRange { from: from.into(), to: to.into() }).collect())
+    Ok(times::ranges(&base_copies(sql, instance).await?, since))
 }
 
-/// Returns the last base copy before a time, followed by the pieces up to that time. Returns no pieces if there is a gap.
-pub(crate) async fn needed_for(sql: &mut PgConnection, instance: &str, time: DateTime<Utc>) -> Result<Vec<Archived>> {
-    let rows = sqlx::query(
-        "WITH base AS (SELECT * FROM archived_logs WHERE instance = $1 AND is_base AND at <= $2 ORDER BY at DESC LIMIT 1),
-              pieces AS (SELECT p.* FROM archived_logs p JOIN base USING (series) WHERE NOT p.is_base AND p.position > base.position)
-         SELECT * FROM base UNION ALL SELECT * FROM pieces WHERE position <= (SELECT min(position) FROM pieces WHERE at >= $2)
-         ORDER BY position",
-    );
-    Ok(all(&rows.bind(instance).bind(time).fetch_all(sql).await?, archived)?)
+/// Returns a base copy, followed by the pieces that bring it to a time.
+pub(crate) async fn needed_for(
+    sql: &mut PgConnection,
+    instance: &str,
+    time: DateTime<Utc>,
+) -> Result<Option<Vec<Archived>>> {
+    Ok(times::needed_for(&list(sql, instance).await?, time))
 }
 
-/// Returns some of what no time after `limit` needs, base copies first.
-pub(crate) async fn expired(sql: &mut PgConnection, limit: DateTime<Utc>) -> Result<Vec<Archived>> {
-    let rows = sqlx::query(
-        "SELECT old.* FROM archived_logs old JOIN (
-            SELECT series, max(at) < $1 AS is_over,
-                   max(at) FILTER (WHERE is_base AND at < $1) AS base_at,
-                   max(position) FILTER (WHERE is_base AND at < $1) AS base_position
-            FROM archived_logs GROUP BY series) kept USING (series)
-         WHERE is_over OR CASE WHEN is_base THEN at < base_at ELSE position <= base_position END
-         ORDER BY is_base DESC, at LIMIT 20000",
-    );
-    Ok(all(&rows.bind(limit).fetch_all(sql).await?, archived)?)
+pub(crate) async fn set_usable_until(sql: &mut PgConnection, id: Uuid, time: Option<DateTime<Utc>>) -> Result<()> {
+    sqlx::query("UPDATE archived_logs SET usable_until = $2 WHERE id = $1").bind(id).bind(time).execute(sql).await?;
+    Ok(())
 }
 
 pub(crate) async fn delete(sql: &mut PgConnection, id: Uuid) -> Result<()> {
@@ -158,7 +137,7 @@ pub(crate) async fn lasting_failures(sql: &mut PgConnection) -> Result<Vec<(Stri
     let query = "SELECT instance, min(error) FROM archive_failures WHERE since < now() - interval '1 min' GROUP BY 1";
     let mut failures: Vec<(String, String)> = sqlx::query_as(query).fetch_all(&mut *sql).await?;
     if !failures.is_empty() {
-        let present = instances(sql).await?;
+        let present = logged_databases::servers(sql).await?;
         failures.retain(|(instance, _)| present.contains(instance));
     }
     Ok(failures)

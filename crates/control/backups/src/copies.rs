@@ -1,48 +1,16 @@
 //! `backup_copies`, and the items that lie in the archive of a backup instead of a file of their own.
 
-use chrono::{DateTime, Utc};
 use flynn_backup::complete::ListedItem;
+use flynn_backup_plan::copies::{BackupLocation, FileName, MISSING, StoredCopy, with_archives};
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_destination::restic::Snapshot;
 use flynn_store::{Columns as _, Result, all};
-use flynn_types::backup::{BackupCopy, BackupState, Contents, CopyState, Destination, ItemKind, StoredBackup};
-use flynn_types::engine::TenantId;
+use flynn_types::backup::{BackupCopy, Contents, CopyState, StoredBackup};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 
-use crate::location::{BackupLocation, FileName};
-use crate::queries::{self, MISSING, Record};
-
-#[derive(Clone)]
-pub(crate) struct StoredCopy {
-    pub(crate) summary: BackupCopy,
-    /// Lists only this item. It is empty if the item could not be read.
-    pub(crate) contents: Contents,
-    /// `None` if it has no file.
-    pub(crate) place: Option<BackupLocation>,
-    /// Only the copy of a large volume has one. Its own file then only names this snapshot.
-    pub(crate) snapshot: Option<Snapshot>,
-    /// Is `false` for the platform, for the databases in its server, and for the items of a backup of an earlier release.
-    pub(crate) has_own_file: bool,
-    pub(crate) gone_since: Option<DateTime<Utc>>,
-}
-
-impl StoredCopy {
-    /// Each file has one such copy: the archive of a backup belongs to the platform.
-    pub(crate) fn owns_its_file(&self) -> bool {
-        self.has_own_file || self.summary.kind == ItemKind::Platform
-    }
-
-    pub(crate) fn snapshot_in_bucket(&self) -> Option<(&Snapshot, &Destination)> {
-        let Some(BackupLocation::Bucket(destination)) = &self.place else { return None };
-        Some((self.snapshot.as_ref()?, destination))
-    }
-
-    pub(crate) fn file_name(&self) -> FileName<'_> {
-        FileName { backup: &self.summary.backup, item: self.has_own_file.then_some(&self.summary.item) }
-    }
-}
+use crate::queries;
 
 fn stored_copy(row: &PgRow) -> sqlx::Result<StoredCopy> {
     let mut summary = BackupCopy::default();
@@ -75,76 +43,20 @@ fn stored_copy(row: &PgRow) -> sqlx::Result<StoredCopy> {
 /// Returns the copies of all backups, newest first. With `items`, returns only the copies of those.
 pub(crate) async fn list(sql: &mut PgConnection, items: Option<&[String]>) -> Result<Vec<StoredCopy>> {
     let rows = sqlx::query("SELECT * FROM backup_copies WHERE $1::text[] IS NULL OR item = ANY($1::uuid[])");
-    let mut copies = all(&rows.bind(items).fetch_all(&mut *sql).await?, stored_copy)?;
+    let own_files = all(&rows.bind(items).fetch_all(&mut *sql).await?, stored_copy)?;
 
     let records = queries::list(sql).await?;
     let mut contents_by_backup = queries::contents(sql).await?;
+    let mut backups = Vec::new();
     for record in records {
         // The backup may have expired between the two queries.
         let contents = contents_by_backup.remove(&record.backup.id).unwrap_or_default();
-        let mut in_archive = in_archive(&record, contents);
-        in_archive.retain(|copy| items.is_none_or(|items| items.contains(&copy.summary.item)));
-        copies.extend(in_archive);
+        backups.push((record, contents));
     }
 
-    copies.sort_by(|one, other| {
-        let (one, other) = (&one.summary, &other.summary);
-        (&other.backup, one.kind, &one.description).cmp(&(&one.backup, other.kind, &other.description))
-    });
+    let mut copies = with_archives(own_files, backups);
+    copies.retain(|copy| copy.has_own_file || items.is_none_or(|items| items.contains(&copy.summary.item)));
     Ok(copies)
-}
-
-/// Returns the platform and the other items in the archive of a backup. They all share the archive's fate.
-fn in_archive(record: &Record, contents: Contents) -> Vec<StoredCopy> {
-    let mut summary = BackupCopy::default();
-    summary.backup.clone_from(&record.backup.id);
-    summary.created_at = record.backup.created_at;
-    summary.error.clone_from(&record.backup.error);
-    summary.state = match record.backup.state {
-        _ if record.is_missing => CopyState::Missing,
-        BackupState::Waiting | BackupState::Writing => CopyState::Writing,
-        BackupState::Proving => CopyState::Stored,
-        BackupState::Good => CopyState::Good,
-        BackupState::Unproven => CopyState::Unproven,
-        BackupState::Failed | BackupState::Skipped => CopyState::Failed,
-    };
-
-    let mut items = vec![(ItemKind::Platform, String::new(), "the platform".to_owned(), Contents::default())];
-    for saved in contents.databases {
-        let provider = TenantId::parse(&saved.external_id).map_or("postgres", |id| id.instance.engine.provider);
-        let description = format!("the {provider} resource {} of {}", saved.resource, saved.app);
-        items.push((
-            ItemKind::Database,
-            saved.resource.clone(),
-            description,
-            Contents { databases: vec![saved], ..Contents::default() },
-        ));
-    }
-    for saved in contents.volumes {
-        let description = format!("the volume {} at {}", saved.id, saved.path);
-        items.push((
-            ItemKind::Volume,
-            saved.id.clone(),
-            description,
-            Contents { volumes: vec![saved], ..Contents::default() },
-        ));
-    }
-
-    let mut copies = Vec::new();
-    for (kind, item, description, contents) in items {
-        let mut summary = summary.clone();
-        (summary.kind, summary.item, summary.description) = (kind, item, description);
-        summary.size_bytes = if kind == ItemKind::Platform { record.archive_bytes } else { 0 };
-        copies.push(StoredCopy {
-            summary,
-            contents,
-            place: record.place.clone(),
-            snapshot: None,
-            has_own_file: false,
-            gone_since: None,
-        });
-    }
-    copies
 }
 
 /// Returns the ids of the volumes that an app has, or has had.
@@ -211,6 +123,16 @@ pub(crate) async fn set_state(sql: &mut PgConnection, name: FileName<'_>, state:
          WHERE backup_id = $1 AND item = $2::uuid AND state IN ('writing', 'stored') AND error = ''",
     );
     update.bind(name.backup).bind(name.item).bind(state.as_str()).bind(queries::one_line(error)).execute(sql).await?;
+    Ok(())
+}
+
+/// Takes back the verdict of a proof, because the file has changed since.
+pub(crate) async fn set_damaged(sql: &mut PgConnection, name: FileName<'_>, reason: &str) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE backup_copies SET state = 'unproven', error = $3
+         WHERE backup_id = $1 AND item = $2::uuid AND state IN ('good', 'stored')",
+    );
+    update.bind(name.backup).bind(name.item).bind(queries::one_line(reason)).execute(sql).await?;
     Ok(())
 }
 

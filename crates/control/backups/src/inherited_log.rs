@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use chrono::{DateTime, Utc};
+use flynn_backup_plan::logs::{Archived, times};
 use flynn_core::ApiState;
 use flynn_destination::Bucket;
 use flynn_destination::streams::{self, Chunks};
@@ -16,18 +17,15 @@ use flynn_store::Result;
 use flynn_types::controller::Resource;
 use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
 use futures_util::{FutureExt as _, StreamExt as _};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::{ReaderStream, StreamReader};
 use uuid::Uuid;
 
-use crate::archived_log::{self, Archived};
 use crate::failure::failure;
 use crate::source;
 
-const ROWS_PER_INSERT: usize = 2000;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The reason for each resource that has not got its data, by its id.
@@ -49,16 +47,14 @@ impl<'a> Replay<'a> {
         server: &str,
         time: DateTime<Utc>,
     ) -> Result<Self> {
-        let rows = bucket.log_rows(writer, server).await?;
-
-        // The temporary table hides the real one from this connection, which therefore never returns to the pool.
-        let mut sql = api.sql().await?.detach();
-        shadow_archived_logs(&mut sql, &rows).await?;
-        let needed = archived_log::needed_for(&mut sql, server, time).await?;
-
-        if needed.len() < 2 {
-            return Err(failure(format!("the index in the bucket lacks the log of {server} at that time")));
+        let mut records = Vec::new();
+        for row in bucket.log_rows(writer, server).await? {
+            records.push(serde_json::from_str(&row).map_err(io::Error::from)?);
         }
+
+        let Some(needed) = times::needed_for(&records, time) else {
+            return Err(failure(format!("the index in the bucket lacks the log of {server} at that time")));
+        };
         Ok(Self { api, bucket, time, needed })
     }
 
@@ -147,30 +143,6 @@ async fn load_afresh(tenant: &TenantClient, dump: Chunks) -> Result<()> {
     tenant.remove().await.map_err(request_error)?;
     tenant.ensure(&password).await.map_err(request_error)?;
     tenant::load(tenant, &Engine::POSTGRES, &password, dump).await
-}
-
-/// Creates a temporary table `archived_logs` for this connection, and fills it with these rows of JSON.
-async fn shadow_archived_logs(sql: &mut PgConnection, rows: &[String]) -> Result<()> {
-    sql.clear_cached_statements().await?;
-    sqlx::raw_sql("CREATE TEMPORARY TABLE archived_logs (LIKE archived_logs INCLUDING ALL)").execute(&mut *sql).await?;
-    let Some(first) = rows.first() else { return Ok(()) };
-
-    // A column that the index's release lacked gets its default.
-    let columns = sqlx::query_scalar(
-        "SELECT string_agg(quote_ident(attname), ',') FROM pg_attribute
-         WHERE attrelid = 'pg_temp.archived_logs'::regclass AND $1::text::jsonb ? attname",
-    );
-    let columns: String = columns.bind(first).fetch_one(&mut *sql).await?;
-
-    for rows in rows.chunks(ROWS_PER_INSERT) {
-        let insert = format!(
-            "INSERT INTO pg_temp.archived_logs ({columns})
-             SELECT {columns} FROM jsonb_populate_recordset(NULL::pg_temp.archived_logs, $1::text::jsonb)"
-        );
-        sqlx::query(AssertSqlSafe(insert)).bind(format!("[{}]", rows.join(","))).execute(&mut *sql).await?;
-    }
-    sqlx::raw_sql("ANALYZE pg_temp.archived_logs").execute(sql).await?;
-    Ok(())
 }
 
 /// The line with which PostgreSQL's replay begins the part of each tenant.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use flynn_backup::complete::ListedItem;
 use flynn_backup::restore::LOADING_VARIABLE;
+use flynn_backup_plan::copies::Precision;
 use flynn_core::{ApiState, hosts, resources};
 use flynn_destination::copies::ItemData;
 use flynn_destination::streams;
@@ -44,14 +45,6 @@ pub(crate) struct Listing {
     pub(crate) left_out: Vec<String>,
     /// By id, without the system apps.
     apps: BTreeMap<String, App>,
-}
-
-/// How much effort a copy is worth.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Precision {
-    /// PostgreSQL counts its rows for the proof, and a volume fails unless all its files are from one moment.
-    Exact,
-    BestEffort,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,6 +136,12 @@ impl Listing {
                 source: Source::Volume(Box::new((volume, app.clone()))),
             });
         }
+    }
+}
+
+impl AsRef<ListedItem> for Item {
+    fn as_ref(&self) -> &ListedItem {
+        &self.listed
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 const MAX_FRAME_BYTES: usize = 32 << 10;
 const MAX_MESSAGE_BYTES: usize = 1500;
 
-/// Runs a subcommand of `flynn-system` in the image of a database server, with an empty volume.
+/// Runs a subcommand of `flynn-system` in the image of a database server, with an empty volume. Prefers the host with the most room.
 pub(crate) async fn run_tool(
     api: &ApiState,
     server: &str,
@@ -31,6 +31,13 @@ pub(crate) async fn run_tool(
         partition: "background".to_owned(),
         ..NewJob::default()
     };
+
+    // The job may unpack a whole server. It ends by itself before it fills the disk.
+    if let Ok(Some(host)) = crate::restic_job::host_with_room(api, 0).await
+        && let Ok(started) = Box::pin(jobs::run_attached_on(api, server, job.clone(), &host, Vec::new())).await
+    {
+        return Ok(connect(started, input, |_| {}));
+    }
     run(api, server, job, input, |_| {}).await
 }
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use flynn_backup_plan::copies::{BackupLocation, FileName, MISSING, StoredCopy, Verdict};
 use flynn_core::ApiState;
 use flynn_destination::names;
 use flynn_destination::restic::{Repository, Snapshot, Task};
@@ -16,12 +17,9 @@ use flynn_types::controller::App;
 use flynn_types::resource::{ResourceType, parse_value};
 use tracing::warn;
 
-use crate::copies::{self, StoredCopy};
 use crate::failure::failure;
 use crate::items::Item;
-use crate::location::{BackupLocation, FileName};
-use crate::proof::Verdict;
-use crate::{queries, restic_job};
+use crate::{copies, restic_job};
 
 /// An app sets the size from which its volumes are large under this key of its metadata, or `none`.
 const THRESHOLD_META: &str = "backup.large-volume-size";
@@ -75,31 +73,28 @@ pub(crate) async fn size_if_large(api: &ApiState, item: &Item, place: &BackupLoc
 }
 
 impl Target {
-    /// Returns `None` if restic cannot be used, so that the volume gets a file of its own instead.
+    /// The inner error says why restic cannot be used, so that the volume gets a file of its own instead.
     pub(crate) async fn prepare(
         api: &ApiState,
         backup: &str,
         item: &str,
         destination: &Destination,
         files_bytes: u64,
-    ) -> Result<Option<Self>> {
+    ) -> Result<Result<Self, String>> {
         let name = FileName::of_copy(backup, item);
         let target = match Box::pin(Self::choose(api, backup, item, destination, files_bytes)).await {
             Ok(target) => target,
-            Err(err) => {
-                warn!(volume = item, err = err.message(), "cannot use restic: uploading the whole volume");
-                return Ok(None);
-            }
+            Err(err) => return Ok(Err(err.message())),
         };
 
         copies::set_snapshot(&mut *api.sql().await?, name, Some(&target.snapshot)).await?;
         if target.is_new
             && let Err(err) = Box::pin(restic_job::run(api, &target.repository, Task::Create)).await
         {
-            target.give_up(api, name, &err.message()).await?;
-            return Ok(None);
+            target.give_up(api, name).await?;
+            return Ok(Err(err.message()));
         }
-        Ok(Some(target))
+        Ok(Ok(target))
     }
 
     async fn choose(
@@ -132,29 +127,28 @@ impl Target {
 
     /// Returns the new snapshot, and the bytes that were uploaded for it.
     ///
-    /// Returns `None` if restic has failed, after which this target is of no use. Fails if the volume could not be read.
+    /// The inner error is that of restic, after which this target is of no use. Fails if the volume could not be read.
     pub(crate) async fn save(
         &self,
         api: &ApiState,
         name: FileName<'_>,
         tar: Chunks,
-    ) -> Result<Option<(Snapshot, u64)>> {
+    ) -> Result<Result<(Snapshot, u64), String>> {
         let (tar, source) = Watched::of(tar);
         let saved = restic_job::save(api, &self.repository, name.backup, tar, self.snapshot.files_bytes).await;
         source.explain(Ok(()))?;
 
         let (id, uploaded_bytes) = match saved.and_then(|report| Ok((report.snapshot_id()?, report.uploaded_bytes))) {
             Ok(saved) => saved,
-            Err(err) => return self.give_up(api, name, &err.message()).await.map(|()| None),
+            Err(err) => return self.give_up(api, name).await.map(|()| Err(err.message())),
         };
         let snapshot = Snapshot { id, ..self.snapshot.clone() };
         copies::set_snapshot(&mut *api.sql().await?, name, Some(&snapshot)).await?;
-        Ok(Some((snapshot, uploaded_bytes)))
+        Ok(Ok((snapshot, uploaded_bytes)))
     }
 
     /// The remains in an older repository go with its next prune.
-    async fn give_up(&self, api: &ApiState, name: FileName<'_>, reason: &str) -> Result<()> {
-        warn!(volume = name.item, err = reason, "cannot use restic: uploading the whole volume");
+    async fn give_up(&self, api: &ApiState, name: FileName<'_>) -> Result<()> {
         if self.is_new
             && let Err(err) = self.repository.delete().await
         {
@@ -180,7 +174,7 @@ pub(crate) async fn prove(api: &ApiState, backup: &str, item: &str) -> Result<Ve
 
     let repository = Repository::open(destination, &snapshot.repository)?;
     if !repository.has(snapshot).await? {
-        return Ok(Verdict::Bad(queries::MISSING.to_owned()));
+        return Ok(Verdict::Bad(MISSING.to_owned()));
     }
     let report = restic_job::run(api, &repository, Task::Prove).await?;
     Ok(match report.damage() {

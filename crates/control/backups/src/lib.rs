@@ -13,9 +13,9 @@
 //! kept and reported on its own. The state of the backup is that of the platform's copy. `stored_data` opens a single copy, or
 //! joins the copies into one archive again.
 //!
-//! `schedule` starts each backup, `run` takes it through `items`, `location` and `proof`, and `expiry` applies `retention`.
-//! `log_archive` copies the logs. A lock in the database chooses one controller for each of these two tasks. `audit` notices
-//! files that have vanished, and `log_gaps` reports the times that an archived log lacks.
+//! `flynn-backup-plan` decides what is saved, marked and deleted, and in which order. `driver` carries out its effects through
+//! `items`, `location` and `proof`. `tasks` runs the plan of copies, and `log_archive` that of logs. A lock in the database chooses
+//! one controller for each of these two tasks. `log_gaps` reports the times that an archived log lacks.
 //!
 //! The copy of a volume is a tar file. In a bucket, `large_volumes` keeps snapshots of restic instead, which `restic_job` runs.
 //!
@@ -23,8 +23,9 @@
 //! restoring one database ends as a dump that a new tenant loads, as a clone does ([`dump_of`]). A bootstrap holds the apps'
 //! formations back until it has sent their databases and volumes to the controller.
 //!
-//! A lost cluster goes back to any time with the bucket alone: `log_index` writes the records of the logs there, `interim` saves
-//! the platform between backups, and `inherited_log` replays the logs in the new cluster. `replay_proof` tries a replay weekly.
+//! A lost cluster goes back to any time with the bucket alone: `log_index` writes the records of the logs there, interim copies
+//! save the platform between backups, and `inherited_log` replays the logs in the new cluster.
+//! `replay_proof` tries a replay weekly.
 //!
 //! Earlier clients run only `pg_dumpall` in the platform's server. For them, our `pg_dumpall` appends each tenant's dump as rows of
 //! the controller's table `saved_dumps`. After a bootstrap from such a backup, `flynn-instances` loads and deletes those rows.
@@ -38,10 +39,10 @@
 mod api;
 mod archive;
 mod archived_log;
-mod audit;
 mod copies;
+mod damage;
+mod driver;
 mod exclusive;
-mod expiry;
 mod failure;
 mod inherited_log;
 mod interim;
@@ -52,14 +53,12 @@ mod location;
 mod log_archive;
 mod log_gaps;
 mod log_index;
+mod logged_databases;
 mod omissions;
 mod proof;
 mod queries;
 mod replay_proof;
 mod restic_job;
-mod retention;
-mod row_counts;
-mod run;
 mod schedule;
 mod source;
 mod stored_data;

@@ -1,34 +1,19 @@
-//! Explains and reports the gaps of archived logs. A gap lasts from the end of one series to the first base copy of the next.
+//! Reports the gaps of archived logs. A gap lasts from the end of one series to the first base copy of the next, or
+//! from an object that has vanished to the next base copy.
 
 use chrono::{DateTime, TimeDelta, Utc};
+use flynn_backup_plan::logs::KEPT_TIME;
+use flynn_backup_plan::logs::gaps::{LOST_OBJECT, with_lost_times};
 use flynn_store::Result;
-use flynn_types::backup::{ArchiveGap, LogMark};
+use flynn_types::backup::ArchiveGap;
 use flynn_types::notification::Topic;
 use flynn_types::report::Warning;
 use sqlx::PgConnection;
 
-use crate::archived_log::{self, Archived};
+use crate::{archived_log, logged_databases};
 
 /// Long enough for a person who reads the status once a day.
 const WARNING_PERIOD: TimeDelta = TimeDelta::days(1);
-
-/// Such an origin is a bare server id of MariaDB, or has the time at which PostgreSQL started.
-fn is_of_earlier_release(origin: &str) -> bool {
-    origin.parse::<u64>().is_ok() || origin.contains(' ')
-}
-
-/// Returns why a primary cannot continue the log after the last piece.
-pub(crate) fn reason(last: &Archived, mark: &LogMark) -> &'static str {
-    if last.origin != mark.origin && (is_of_earlier_release(&last.origin) || is_of_earlier_release(&mark.origin)) {
-        "a server of an earlier release was restarted or replaced"
-    } else if last.position >= mark.oldest {
-        "the server was upgraded or recovered, and its log does not follow the archived one"
-    } else if last.origin == mark.origin {
-        "more log waited for the destination than the server could keep"
-    } else {
-        "the new primary lacked the log that was still waiting for the destination"
-    }
-}
 
 /// Returns the gaps that end after `since`, oldest first. Series that ended before their first base copy join one gap.
 pub(crate) async fn list(sql: &mut PgConnection, instance: &str, since: DateTime<Utc>) -> Result<Vec<ArchiveGap>> {
@@ -44,19 +29,24 @@ pub(crate) async fn list(sql: &mut PgConnection, instance: &str, since: DateTime
     );
 
     let mut gaps = Vec::new();
-    for (from, to, reason) in rows.bind(instance).bind(since).fetch_all(sql).await? {
+    for (from, to, reason) in rows.bind(instance).bind(since).fetch_all(&mut *sql).await? {
         let mut gap = ArchiveGap::default();
         (gap.from, gap.to, gap.reason) = (from.into(), to.map(Into::into), reason);
         gaps.push(gap);
     }
-    Ok(gaps)
+    Ok(with_lost_times(gaps, &archived_log::base_copies(sql, instance).await?, since))
 }
 
 /// Returns a warning for the newest gap of each instance, until a day after the gap's end.
+///
+/// An object may vanish days after its time, so that gap counts for as long as the archive should cover it.
 pub(crate) async fn warnings(sql: &mut PgConnection) -> Result<Vec<Warning>> {
     let mut warnings = Vec::new();
-    for instance in archived_log::instances(sql).await? {
-        let Some(gap) = list(sql, &instance, Utc::now() - WARNING_PERIOD).await?.pop() else { continue };
+    for instance in logged_databases::servers(sql).await? {
+        let mut gaps = list(sql, &instance, Utc::now() - KEPT_TIME).await?;
+        let recent = Some(Utc::now() - WARNING_PERIOD);
+        gaps.retain(|gap| gap.reason == LOST_OBJECT || gap.to.is_none_or(|to| to.0 > recent));
+        let Some(gap) = gaps.pop() else { continue };
 
         let end = gap.to.map_or("its next full copy".to_owned(), |to| to.to_string());
         warnings.push(Warning {
@@ -68,28 +58,4 @@ pub(crate) async fn warnings(sql: &mut PgConnection) -> Result<Vec<Warning>> {
         });
     }
     Ok(warnings)
-}
-
-#[cfg(test)]
-mod tests {
-    use uuid::Uuid;
-
-    use super::*;
-
-    #[test]
-    fn each_kind_of_break_has_its_reason() {
-        for (former, position, present, words) in [
-            ("gtid-7", 99, "gtid-7", "more log waited"),
-            ("gtid-7", 99, "gtid-8", "the new primary lacked"),
-            ("gtid-7", 150, "gtid-8", "recovered"),
-            ("1-1-0", 900, "2-1-0", "upgraded"),
-            ("7", 1 << 38, "gtid-8", "earlier release"),
-            ("7", 99, "7", "more log waited"),
-        ] {
-            let (id, at, instance, origin) = (Uuid::nil(), Utc::now(), String::new(), former.to_owned());
-            let last = Archived { id, instance, series: id, origin, is_base: false, position, file_start: 0, at };
-            let mark = LogMark { origin: present.to_owned(), time: at, position: 200, file_start: 199, oldest: 100 };
-            assert!(reason(&last, &mark).contains(words), "{former} to {present}");
-        }
-    }
 }

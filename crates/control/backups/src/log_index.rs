@@ -1,44 +1,29 @@
-//! Keeps an index of the archived logs in the bucket. [`flynn_destination::log_index`] has its format.
-//!
-//! Every run of this task starts with all rows, so an interruption leaves no hole, and earlier releases' pieces are indexed too.
+//! Keeps an index of the archived logs in the bucket, in the steps that [`flynn_backup_plan::logs::index`] chooses.
 
 use std::time::Duration;
 
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::{DateTime, Utc};
 use flynn_background::Outcome;
+use flynn_backup_plan::logs::index::{Generation, Step, next_step};
 use flynn_core::ApiState;
-use flynn_destination::log_index::{LoggedDatabase, Summary, generation_id};
+use flynn_destination::log_index::{Summary, generation_id};
 use flynn_destination::{Bucket, streams};
 use flynn_store::Result;
 use flynn_types::backup::Destination;
 use futures_util::TryStreamExt as _;
 use sqlx::{PgConnection, Postgres, Transaction};
-use tokio::time::Instant;
 use tracing::warn;
 
 use crate::exclusive::exclusively;
-use crate::{archived_log, queries};
+use crate::{archived_log, logged_databases, queries};
 
 /// A lost cluster loses this time in addition to the pause between two pieces.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-const GENERATION_LIFETIME: Duration = Duration::from_secs(3600);
-/// A restore reads all additions of a generation.
-const MAX_ADDITIONS: usize = 300;
-/// An addition repeats the pieces of this time, because a new primary's clock may be behind.
-const OVERLAP: TimeDelta = TimeDelta::minutes(5);
 
 /// `$1` has the servers whose times have changed, and `$2` the time after which the pieces of each are needed.
 const ADDED_ROWS: &str = "SELECT to_jsonb(l)::text FROM archived_logs l WHERE is_base
     UNION ALL SELECT to_jsonb(l)::text FROM unnest($1::text[], $2::timestamptz[]) changed (server, indexed_until)
     JOIN archived_logs l ON l.instance = server AND NOT l.is_base AND l.at > indexed_until";
-
-struct Generation {
-    id: String,
-    started_at: Instant,
-    additions: usize,
-    /// That of the last object.
-    summary: Summary,
-}
 
 /// Writes the index until the destination changes.
 pub(crate) async fn run(api: ApiState) -> Result<Outcome> {
@@ -58,15 +43,9 @@ async fn follow(api: &ApiState, destination: &Destination) -> Result<()> {
         }
         let summary = summary(&mut snapshot).await?;
 
-        match &mut current {
-            None if summary.ranges.is_empty() => snapshot.commit().await?,
-            Some(last) if last.started_at.elapsed() < GENERATION_LIFETIME && last.additions < MAX_ADDITIONS => {
-                if last.summary == summary {
-                    snapshot.commit().await?;
-                } else {
-                    add(&bucket, snapshot, last, summary).await?;
-                }
-            }
+        match (next_step(current.as_ref(), &summary, Utc::now()), &mut current) {
+            (Step::Wait, _) => snapshot.commit().await?,
+            (Step::Add(changes), Some(last)) => add(&bucket, snapshot, last, summary, changes).await?,
             _ => current = Some(start_generation(&bucket, snapshot, summary).await?),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -74,7 +53,7 @@ async fn follow(api: &ApiState, destination: &Destination) -> Result<()> {
 }
 
 async fn summary(sql: &mut PgConnection) -> Result<Summary> {
-    let mut summary = Summary { databases: logged_databases(sql).await?, ..Summary::default() };
+    let mut summary = Summary { databases: logged_databases::list(sql).await?, ..Summary::default() };
 
     let servers = sqlx::query_scalar("SELECT DISTINCT instance FROM archived_logs WHERE is_base");
     let servers: Vec<String> = servers.fetch_all(&mut *sql).await?;
@@ -85,26 +64,6 @@ async fn summary(sql: &mut PgConnection) -> Result<Summary> {
         }
     }
     Ok(summary)
-}
-
-/// Returns the databases of apps in PostgreSQL and MariaDB, oldest first.
-pub(crate) async fn logged_databases(sql: &mut PgConnection) -> Result<Vec<LoggedDatabase>> {
-    let rows = sqlx::query_as::<_, (String, String, String, DateTime<Utc>)>(
-        "SELECT r.resource_id::text, coalesce(substring(external_id FROM '^/instances/([^/]+)/'), 'postgres'),
-                format('the %s resource %s of %s', p.name, r.resource_id, min(a.name)), r.created_at
-         FROM resources r JOIN providers p USING (provider_id) JOIN app_resources USING (resource_id) JOIN apps a USING (app_id)
-         WHERE r.deleted_at IS NULL AND a.meta->>'flynn-system-app' IS DISTINCT FROM 'true'
-           AND r.resource_id NOT IN (TABLE lost_tenants)
-           AND (external_id ~ '^/instances/flynn-(postgres|mariadb)-'
-                OR external_id ~ '^/databases/' AND p.url = 'http://postgres-api.discoverd/databases')
-         GROUP BY r.resource_id, p.name ORDER BY r.created_at, r.resource_id",
-    );
-
-    let mut databases = Vec::new();
-    for (resource, server, description, created_at) in rows.fetch_all(sql).await? {
-        databases.push(LoggedDatabase { resource, server, description, created_at });
-    }
-    Ok(databases)
 }
 
 async fn start_generation(
@@ -132,7 +91,7 @@ async fn start_generation(
     if let Err(err) = bucket.prune_log_index(&writer).await {
         warn!(%err, "cannot delete an old index of the logs");
     }
-    Ok(Generation { id, started_at: Instant::now(), additions: 0, summary })
+    Ok(Generation { id, started_at: Utc::now(), additions: 0, summary })
 }
 
 async fn add(
@@ -140,8 +99,9 @@ async fn add(
     mut snapshot: Transaction<'static, Postgres>,
     generation: &mut Generation,
     summary: Summary,
+    changes: Vec<(String, DateTime<Utc>)>,
 ) -> Result<()> {
-    let (servers, times): (Vec<_>, Vec<_>) = changes(&generation.summary, &summary).into_iter().unzip();
+    let (servers, times): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
     let rows: Vec<String> = sqlx::query_scalar(ADDED_ROWS).bind(servers).bind(times).fetch_all(&mut *snapshot).await?;
     snapshot.commit().await?;
 
@@ -150,17 +110,4 @@ async fn add(
     bucket.write_log_index(&generation.id, generation.additions, &summary, streams::from_bytes(lines)).await?;
     generation.summary = summary;
     Ok(())
-}
-
-/// Returns each server whose restorable times have changed, with the time up to which the index has all its pieces.
-fn changes(old: &Summary, new: &Summary) -> Vec<(String, DateTime<Utc>)> {
-    let mut changes = Vec::new();
-    for (server, ranges) in &new.ranges {
-        let old_ranges = old.ranges.get(server);
-        if old_ranges != Some(ranges) {
-            let old_end = old_ranges.and_then(|ranges| ranges.last()?.to.0);
-            changes.push((server.clone(), old_end.map_or(DateTime::UNIX_EPOCH, |end| end - OVERLAP)));
-        }
-    }
-    changes
 }

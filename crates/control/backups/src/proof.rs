@@ -1,37 +1,28 @@
 //! Proves what a backup has stored: reads it back, restores each database into a scratch server, and compares the counts of rows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use flynn_backup::complete::{ITEMS, PLATFORM, check_members};
+use flynn_backup_plan::copies::Verdict;
 use flynn_core::{ApiState, hosts};
 use flynn_destination::copies::ItemData;
 use flynn_destination::members;
 use flynn_destination::streams::{self, Chunks};
+use flynn_instances::load::LoadError;
 use flynn_instances::{request_error, tenant};
 use flynn_sirenia_client::TenantClient;
 use flynn_store::Result;
 use flynn_types::backup::{Contents, SavedDatabase};
 use flynn_types::controller::Resource;
-use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use parking_lot::Mutex;
+use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
+use futures_util::TryStreamExt as _;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use crate::failure::failure;
 use crate::items::engine_of;
 use crate::omissions::{NO_SNAPSHOT, UNFINISHED_RESTORE, UNLOGGED_ROWS};
-use crate::row_counts::RowCounter;
 use crate::{job, queries};
-
-pub(crate) enum Verdict {
-    Good,
-    /// The copy itself is damaged, or does not restore.
-    Bad(String),
-    /// The cluster could not try the copy, which may be fine.
-    Untested(String),
-}
 
 /// A single server with one tenant. If this controller dies, the tenant's lease ends, and another controller removes it.
 struct Scratch {
@@ -41,8 +32,8 @@ struct Scratch {
 }
 
 /// Proves the copies of one backup, with one scratch server at a time.
-pub(crate) struct Prover<'a> {
-    api: &'a ApiState,
+pub(crate) struct Prover {
+    api: ApiState,
     databases: Vec<SavedDatabase>,
     scratch: Option<Scratch>,
     /// The reason why an engine's server does not start. Waiting for it again would take minutes for each database.
@@ -84,9 +75,9 @@ pub(crate) async fn check_room(api: &ApiState, size_bytes: u64) -> Result<()> {
     }
 }
 
-impl<'a> Prover<'a> {
-    pub(crate) fn new(api: &'a ApiState, databases: Vec<SavedDatabase>) -> Self {
-        Self { api, databases, scratch: None, broken_engines: BTreeMap::new() }
+impl Prover {
+    pub(crate) fn new(api: &ApiState, databases: Vec<SavedDatabase>) -> Self {
+        Self { api: api.clone(), databases, scratch: None, broken_engines: BTreeMap::new() }
     }
 
     pub(crate) async fn prove(&mut self, copy: ItemData) -> Verdict {
@@ -99,11 +90,16 @@ impl<'a> Prover<'a> {
             };
         };
 
-        let (tenant, engine, password) = match Box::pin(self.empty_tenant(saved)).await {
+        let (tenant, instance, password) = match Box::pin(self.empty_tenant(saved)).await {
             Ok(prepared) => prepared,
             Err(err) => return Verdict::Untested(err.message()),
         };
-        let checked = check_database(&tenant, engine, &password, saved, streams::unpacked(&member, copy.data)).await;
+        let dump = streams::unpacked(&member, copy.data);
+        let checked = tenant::fill(&self.api, instance, &tenant, &password, dump, &saved.limits).await;
+        if let Ok(rows) = checked {
+            let provider = instance.engine.provider;
+            info!(app = saved.app, provider, rows, "restored a database into a scratch server");
+        }
 
         // The next database must not suffer from what this one has done to the server.
         if checked.is_err() || tenant.remove().await.is_err() {
@@ -111,18 +107,19 @@ impl<'a> Prover<'a> {
         }
         let lacks = |omission: &str| copy.contents.left_out.iter().any(|it| it == omission);
         match checked {
-            Ok(()) if lacks(UNFINISHED_RESTORE) => Verdict::Bad(format!("it lacks {UNFINISHED_RESTORE}")),
-            Ok(()) if lacks(NO_SNAPSHOT) => Verdict::Untested("it may not be from one moment".to_owned()),
-            Ok(()) if lacks(UNLOGGED_ROWS) => Verdict::Untested(format!("it lacks {UNLOGGED_ROWS}")),
-            Ok(()) => Verdict::Good,
-            Err(err) => Verdict::Bad(format!("it does not restore: {}", err.message())),
+            Ok(_) if lacks(UNFINISHED_RESTORE) => Verdict::Bad(format!("it lacks {UNFINISHED_RESTORE}")),
+            Ok(_) if lacks(NO_SNAPSHOT) => Verdict::Untested("it may not be from one moment".to_owned()),
+            Ok(_) if lacks(UNLOGGED_ROWS) => Verdict::Untested(format!("it lacks {UNLOGGED_ROWS}")),
+            Ok(_) => Verdict::Good,
+            Err(LoadError::NoRoom(err)) => Verdict::Untested(err.message()),
+            Err(LoadError::Failed(err)) => Verdict::Bad(format!("it does not restore: {}", err.message())),
         }
     }
 
-    /// Returns a tenant of a scratch server, with its engine and its password.
-    async fn empty_tenant(&mut self, saved: &SavedDatabase) -> Result<(TenantClient, &'static Engine, String)> {
+    /// Returns a tenant of a scratch server, with that server and the password.
+    async fn empty_tenant(&mut self, saved: &SavedDatabase) -> Result<(TenantClient, InstanceName, String)> {
         let engine = engine_of(saved)?;
-        check_room(self.api, saved.size_bytes).await?;
+        check_room(&self.api, saved.size_bytes).await?;
         if let Some(reason) = self.broken_engines.get(engine.provider) {
             return Err(failure(reason));
         }
@@ -132,9 +129,9 @@ impl<'a> Prover<'a> {
         };
 
         let password = resource.env.get(engine.password_variable).cloned().unwrap_or_default();
-        let tenant = tenant::client(self.api, &resource).await?;
+        let tenant = tenant::client(&self.api, &resource).await?;
         tenant.ensure(&password).await.map_err(request_error)?;
-        Ok((tenant, engine, password))
+        Ok((tenant, id_of(&resource)?.instance, password))
     }
 
     async fn scratch_for(&mut self, engine: &'static Engine) -> Result<Resource> {
@@ -146,9 +143,9 @@ impl<'a> Prover<'a> {
         let peers = self.databases.iter().filter(|saved| !saved.options.cache && engine_of(saved).ok() == Some(engine));
         let memory_bytes = peers.filter_map(|saved| saved.options.memory_bytes).max().filter(|_| !engine.can_share);
         let options = ResourceOptions { dedicated: true, memory_bytes, is_scratch: true, ..ResourceOptions::default() };
-        let resource = tenant::create(self.api, engine, &options, None).await?;
+        let resource = tenant::create(&self.api, engine, &options, None).await?;
 
-        let id = TenantId::parse(&resource.external_id).ok_or_else(|| failure("the scratch server has no tenant"))?;
+        let id = id_of(&resource)?;
         let (api, leased) = (self.api.clone(), id.clone());
         let lease = tokio::spawn(async move { match tenant::renew_lease(&api, &leased).await {} });
         self.scratch = Some(Scratch { id, resource: resource.clone(), _lease: AbortOnDropHandle::new(lease) });
@@ -157,36 +154,10 @@ impl<'a> Prover<'a> {
 
     pub(crate) async fn remove_scratch(&mut self) -> Result<()> {
         let Some(scratch) = self.scratch.take() else { return Ok(()) };
-        tenant::abandon(self.api, &scratch.id).await
+        tenant::abandon(&self.api, &scratch.id).await
     }
 }
 
-async fn check_database(
-    tenant: &TenantClient,
-    engine: &Engine,
-    password: &str,
-    saved: &SavedDatabase,
-    dump: Chunks,
-) -> Result<()> {
-    let expected = Arc::new(Mutex::new(RowCounter::of(engine.provider)));
-    let counter = expected.clone();
-    tenant::load(tenant, engine, password, dump.inspect_ok(move |chunk| counter.lock().feed(chunk)).boxed()).await?;
-
-    let mut restored = RowCounter::of(engine.provider);
-    if !restored.is_done {
-        let mut dump = tenant.dump_with_counts(true).await.map_err(request_error)?.bytes;
-        while !restored.is_done
-            && let Some(chunk) = dump.try_next().await.map_err(request_error)?
-        {
-            restored.feed(&chunk);
-        }
-    }
-
-    info!(
-        app = saved.app,
-        provider = engine.provider,
-        rows = restored.total(),
-        "restored a database into a scratch server"
-    );
-    expected.lock().difference(&restored).map_or(Ok(()), |text| Err(failure(text)))
+fn id_of(scratch: &Resource) -> Result<TenantId> {
+    TenantId::parse(&scratch.external_id).ok_or_else(|| failure("the scratch server has no tenant"))
 }

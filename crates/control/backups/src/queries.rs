@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use flynn_backup_plan::copies::{BackupLocation, MISSING, Record};
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_store::{AppUuid, Columns as _, ReleaseUuid, Result, all};
 use flynn_types::backup::{BackupOptions, BackupSettings, BackupState, Contents, StoredBackup};
@@ -11,26 +12,10 @@ use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 
-use crate::location::BackupLocation;
-
-/// The error of a backup or a copy whose file has vanished. The view `backup_problems` has the same words.
-pub(crate) const MISSING: &str = "its file is missing";
-
 pub(crate) struct Plan {
     pub(crate) settings: BackupSettings,
     pub(crate) scheduled_after: DateTime<Utc>,
     pub(crate) expected_since: DateTime<Utc>,
-}
-
-#[derive(Clone)]
-pub(crate) struct Record {
-    pub(crate) backup: StoredBackup,
-    pub(crate) options: BackupOptions,
-    /// `None` if it has no file.
-    pub(crate) place: Option<BackupLocation>,
-    /// The size without the copies that have files of their own.
-    pub(crate) archive_bytes: u64,
-    pub(crate) is_missing: bool,
 }
 
 pub(crate) async fn plan(sql: &mut PgConnection) -> Result<Plan> {
@@ -41,6 +26,11 @@ pub(crate) async fn plan(sql: &mut PgConnection) -> Result<Plan> {
         scheduled_after: row.try_get("scheduled_after")?,
         expected_since: row.try_get("expected_since")?,
     })
+}
+
+/// Returns the end of the ids of this cluster's backups.
+pub(crate) async fn writer(sql: &mut PgConnection) -> Result<String> {
+    Ok(sqlx::query_scalar("SELECT writer FROM backup_settings").fetch_one(sql).await?)
 }
 
 pub(crate) async fn set_settings(sql: &mut PgConnection, settings: &BackupSettings) -> Result<()> {
@@ -101,10 +91,11 @@ pub(crate) async fn request(sql: &mut PgConnection, options: BackupOptions) -> R
     Ok(record(&insert.bind(options.without_volumes).fetch_one(sql).await?)?)
 }
 
-/// A final state never changes. Returns `false` if the backup has one.
+/// A final state never changes, and only a waiting backup begins to be written. Returns `false` if nothing has changed.
 pub(crate) async fn set_state(sql: &mut PgConnection, id: &str, state: BackupState, error: &str) -> Result<bool> {
     let update = sqlx::query(
-        "UPDATE stored_backups SET state = $2, error = $3 WHERE id = $1 AND state IN ('waiting', 'writing', 'proving')",
+        "UPDATE stored_backups SET state = $2, error = $3
+         WHERE id = $1 AND (state = 'waiting' OR state IN ('writing', 'proving') AND $2 <> 'writing')",
     );
     Ok(update.bind(id).bind(state.as_str()).bind(one_line(error)).execute(sql).await?.rows_affected() > 0)
 }

@@ -15,7 +15,7 @@ use tracing::info;
 
 use crate::exclusive::exclusively;
 use crate::failure::failure;
-use crate::{archived_log, log_index, proof, queries, source};
+use crate::{archived_log, logged_databases, proof, queries, source};
 
 /// By then the server has some log to replay, and the first backup has freed its scratch servers.
 const FIRST_DELAY: TimeDelta = TimeDelta::minutes(20);
@@ -53,7 +53,7 @@ pub(crate) async fn histories(sql: &mut PgConnection) -> Result<Vec<History>> {
          LEFT JOIN replay_proofs p ON p.instance = b.instance AND tried_at > first_base_at
          WHERE b.instance = ANY($1) ORDER BY tried_at NULLS FIRST",
     );
-    let servers = archived_log::instances(sql).await?;
+    let servers = logged_databases::servers(sql).await?;
 
     let mut histories = Vec::new();
     for (server, first_base_at, tried_at, error) in rows.bind(servers).fetch_all(sql).await? {
@@ -106,7 +106,7 @@ async fn choose_trial(sql: &mut PgConnection, server: &str) -> Result<Option<(Lo
     let ranges = archived_log::ranges(sql, server, DateTime::UNIX_EPOCH).await?;
     let Some(time) = ranges.last().and_then(|range| range.to.0) else { return Ok(None) };
 
-    let mut databases = log_index::logged_databases(sql).await?;
+    let mut databases = logged_databases::list(sql).await?;
     databases.retain(|it| it.server == server && it.created_at + TimeDelta::seconds(1) < time);
     let week = time.num_days_from_ce().unsigned_abs() as usize / 7;
     Ok(week.checked_rem(databases.len()).map(|index| (databases.swap_remove(index), time)))
@@ -123,7 +123,8 @@ async fn prove(api: &ApiState, database: &LoggedDatabase, time: DateTime<Utc>) -
 
 /// A replay unpacks all its pieces before it starts.
 async fn size_of_log(sql: &mut PgConnection, server: &str, time: DateTime<Utc>) -> Result<u64> {
-    let ids: Vec<_> = archived_log::needed_for(sql, server, time).await?.into_iter().map(|it| it.id).collect();
+    let ids: Vec<_> =
+        archived_log::needed_for(sql, server, time).await?.into_iter().flatten().map(|it| it.id).collect();
     let query = "SELECT coalesce(sum(size_bytes), 0)::bigint FROM archived_logs WHERE id = ANY($1) AND NOT is_base";
     let bytes: i64 = sqlx::query_scalar(query).bind(ids).fetch_one(sql).await?;
     Ok(bytes.unsigned_abs())

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use flynn_backup_plan::logs::{Archived, KEPT_TIME, check_objects};
 use flynn_core::{ApiState, resources};
 use flynn_destination::Bucket;
 use flynn_destination::copies::ItemData;
@@ -19,8 +20,9 @@ use flynn_types::engine::{PLATFORM_SERVER, ResourceOptions, TenantId};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use sqlx::PgConnection;
 
+use crate::driver::LogDriver;
 use crate::failure::failure;
-use crate::log_archive::{KEPT_TIME, PIECE_INTERVAL};
+use crate::log_archive::PIECE_INTERVAL;
 use crate::{archived_log, job, queries, stored_data};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -42,10 +44,11 @@ async fn read_dump(api: &ApiState, original: &Resource, options: &ResourceOption
     match options.at {
         // The original's server may be what was lost.
         Some(time) => Ok((from_log(api, original, time.0.unwrap_or_default()).await?, limits.unwrap_or_default())),
-        None => Ok((
-            streams::from_body(tenant::client(api, original).await?.dump().await.map_err(request_error)?.bytes),
-            limits?,
-        )),
+        None => {
+            // The load verifies the copy by these counts.
+            let dump = tenant::client(api, original).await?.dump_with_counts(true).await.map_err(request_error)?;
+            Ok((streams::from_body(dump.bytes), limits?))
+        }
     }
 }
 
@@ -99,23 +102,23 @@ pub(crate) async fn from_log(api: &ApiState, original: &Resource, time: DateTime
         return Err(invalid("", "only PostgreSQL and MySQL can be restored to a time: restore a backup instead"));
     }
     let destination = queries::plan(&mut *api.sql().await?).await?.settings.destination;
-    let bucket = Bucket::open(
-        &destination.ok_or_else(|| invalid("", "logs are archived only once backups have a destination"))?,
-    )?;
+    let destination =
+        destination.ok_or_else(|| invalid("", "logs are archived only once backups have a destination"))?;
+    let driver = LogDriver { api: api.clone(), bucket: Bucket::open(&destination)?, destination };
 
+    // After a loss, the refusal then names the times that are left, and the archiver starts again at once.
+    Box::pin(check_objects(&driver, &server)).await?;
     wait_until_archived(api, original, time).await?;
     let needed = archived_log::needed_for(&mut *api.sql().await?, &server, time).await?;
-    if needed.len() < 2 {
-        return Err(failure("that part of the log has just expired"));
-    }
-    replay(api, bucket, needed, original, time, &[]).await
+    let needed = needed.ok_or_else(|| failure("that part of the log has just expired"))?;
+    replay(api, driver.bucket, needed, original, time, &[]).await
 }
 
 /// Starts the job that replays a base copy and its pieces up to a time. Returns the job's output.
 pub(crate) async fn replay(
     api: &ApiState,
     bucket: Bucket,
-    needed: Vec<archived_log::Archived>,
+    needed: Vec<Archived>,
     original: &Resource,
     time: DateTime<Utc>,
     more_env: &[(&str, &str)],
@@ -142,7 +145,7 @@ pub(crate) async fn replay(
     job::run_tool(api, &server, &["scratch", "replay", engine], &[&env, more_env].concat(), input).await
 }
 
-async fn open(bucket: Bucket, archived: archived_log::Archived) -> io::Result<(archived_log::Archived, Chunks)> {
+async fn open(bucket: Bucket, archived: Archived) -> io::Result<(Archived, Chunks)> {
     let chunks = streams::decompress(bucket.read(&archived.object_name()).await?);
     Ok((archived, chunks))
 }

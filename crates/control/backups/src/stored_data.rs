@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use flynn_backup::complete::{self, PLATFORM};
+use flynn_backup_plan::copies::{MISSING, StoredCopy, audit};
 use flynn_core::ApiState;
 use flynn_destination::copies::{Candidate, ItemData, assemble, choose};
 use flynn_destination::members;
@@ -13,8 +14,9 @@ use flynn_store::Result;
 use flynn_types::backup::{BackupCopy, Contents, CopyState, ItemKind, LATEST};
 use flynn_types::error::ApiError;
 
-use crate::copies::{self, StoredCopy};
-use crate::{audit, restic_job};
+use crate::damage::EARLIER_COPY;
+use crate::driver::CopyDriver;
+use crate::{copies, damage, location, restic_job};
 
 /// Returns the copy that `reference` names among those of one item, which come newest first, or the reason why there is none.
 fn select<'a>(copies: &[&'a BackupCopy], reference: &str) -> Result<&'a BackupCopy, String> {
@@ -22,7 +24,8 @@ fn select<'a>(copies: &[&'a BackupCopy], reference: &str) -> Result<&'a BackupCo
         return match copies.iter().find(|it| it.backup == reference) {
             Some(copy) if copy.state.has_data() => Ok(copy),
             Some(copy) => {
-                Err(format!("its copy in the backup {reference} is not usable ({}): {}", copy.state, copy.error))
+                let (state, error) = (copy.state, &copy.error);
+                Err(format!("its copy in the backup {reference} is not usable ({state}): {error}. {EARLIER_COPY}"))
             }
             None => Err(format!("there is no backup {reference} of it: see `flynn backup copies`")),
         };
@@ -39,7 +42,11 @@ fn select<'a>(copies: &[&'a BackupCopy], reference: &str) -> Result<&'a BackupCo
         Some(copy) if !copy.error.is_empty() => {
             format!("there is no good backup of it, and its last copy is not usable ({}): {}", copy.state, copy.error)
         }
-        None => "there is no good backup of it yet: if it has replaced another, name that".to_owned(),
+        None => {
+            "there is no good backup of it yet. `flynn backup run` makes one. For the data from before a restore or \
+                 a move, name the previous resource, which `flynn resource -w` lists as OLD_…"
+                .to_owned()
+        }
         _ => "there is no good backup of it yet".to_owned(),
     })
 }
@@ -50,7 +57,7 @@ async fn open_file(api: &ApiState, item: &str, reference: &str) -> Result<Result
     let mut copies = copies_of(api, item).await?;
     let mut has_audited = copies.iter().any(|copy| copy.summary.state == CopyState::Missing);
     if has_audited {
-        audit::check_files(api).await?;
+        check_files(api).await?;
         copies = copies_of(api, item).await?;
     }
 
@@ -70,11 +77,17 @@ async fn open_file(api: &ApiState, item: &str, reference: &str) -> Result<Result
             return Ok(Ok((copy.clone(), file)));
         }
 
-        (copy.summary.state, copy.summary.error) = (CopyState::Missing, crate::queries::MISSING.to_owned());
+        (copy.summary.state, copy.summary.error) = (CopyState::Missing, MISSING.to_owned());
         if !std::mem::replace(&mut has_audited, true) {
-            audit::check_files(api).await?;
+            check_files(api).await?;
         }
     }
+}
+
+/// Only the controller's database can make this fail, so a client may try again.
+async fn check_files(api: &ApiState) -> Result<()> {
+    let checked = Box::pin(audit::check_files(&CopyDriver { api: api.clone() })).await;
+    checked.map_err(|err| ApiError::unavailable(err.to_string()).into())
 }
 
 /// The platform has the empty id.
@@ -92,13 +105,20 @@ async fn read(api: &ApiState, copy: &StoredCopy) -> Result<Option<Chunks>> {
         return Ok(None);
     }
     match &copy.place {
-        Some(place) => place.read(api, copy.file_name()).await,
+        Some(place) => location::read(api, place, copy.file_name()).await,
         None => Ok(None),
     }
 }
 
 /// For a database in the platform's server, the data is the dump of that whole server.
-async fn unpack(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
+async fn unpack(api: &ApiState, copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
+    match find_data(copy, file).await {
+        Ok(ItemData { contents, data }) => Ok(ItemData { contents, data: damage::watch(api, copy, data) }),
+        Err(err) => Err(damage::explain(api, copy, err).await),
+    }
+}
+
+async fn find_data(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
     if copy.has_own_file {
         return ItemData::from_archive(file).await;
     }
@@ -109,13 +129,13 @@ async fn unpack(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData> {
 /// Opens the copy of a resource. `reference` is the id of a backup, or `latest`.
 pub(crate) async fn open_item(api: &ApiState, what: &str, item: &str, reference: &str) -> Result<ItemData> {
     let (copy, file) = require_file(api, what, item, reference).await?;
-    Ok(unpack(&copy, file).await?)
+    Ok(unpack(api, &copy, file).await?)
 }
 
 /// Like [`open_item`], for a volume.
 pub(crate) async fn open_volume(api: &ApiState, item: &str, reference: &str) -> Result<(Contents, VolumeFiles)> {
     let (copy, file) = require_file(api, "volume", item, reference).await?;
-    let ItemData { contents, data } = unpack(&copy, file).await?;
+    let ItemData { contents, data } = unpack(api, &copy, file).await?;
     let files = match copy.snapshot_in_bucket() {
         Some((snapshot, destination)) => VolumeFiles::Restic(snapshot.clone(), destination.clone()),
         None => VolumeFiles::Compressed(data),
@@ -151,6 +171,7 @@ pub(crate) async fn open_whole(api: &ApiState, reference: &str, app: Option<Stri
     }
 
     let named = Arc::new((reference != LATEST).then(|| reference.to_owned()));
+    let archive = damage::watch(api, &platform, archive);
     let api = api.clone();
     Ok(assemble(platform.summary.backup, archive, app, move |item| {
         open_best(api.clone(), by_item.get(&item).cloned().unwrap_or_default(), named.clone())
@@ -177,7 +198,7 @@ async fn open_best(
         };
 
         // A download must restore without the bucket.
-        let mut item = unpack(&copy, file).await?;
+        let mut item = unpack(&api, &copy, file).await?;
         if let Some((snapshot, destination)) = copy.snapshot_in_bucket() {
             item.data = streams::compress(restic_job::export(&api, snapshot, destination));
         }
@@ -212,6 +233,6 @@ mod tests {
     fn an_unproven_copy_is_restored_only_by_its_id() {
         assert!(selected(&[Failed, Unproven], LATEST).unwrap_err().ends_with("name the backup 1"));
         assert_eq!(selected(&[Failed, Unproven], "1").unwrap(), "1");
-        assert!(selected(&[Failed, Good], "0").unwrap_err().ends_with("(failed): broken"));
+        assert!(selected(&[Failed, Good], "0").unwrap_err().contains("(failed): broken"));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use flynn_backup_plan::copies::interim::History;
 use flynn_store as store;
 use flynn_store::Result;
 use flynn_types::backup::{BackupState, StoredBackup};
@@ -12,7 +13,7 @@ use sqlx::PgConnection;
 
 use crate::queries::Plan;
 use crate::schedule::next_time;
-use crate::{archived_log, copies, interim, log_index, replay_proof};
+use crate::{archived_log, copies, interim, logged_databases, replay_proof};
 
 /// Pieces come every 30 seconds, and a failover takes about a minute.
 const MAX_LOG_AGE: TimeDelta = TimeDelta::minutes(10);
@@ -41,7 +42,8 @@ pub(crate) async fn warnings(sql: &mut PgConnection, plan: &Plan, backups: &[Sto
         let remedy = "remove the cause, and type flynn backup run".to_owned();
         warnings.push(Warning { problem, remedy, ..Warning::default() });
     }
-    if let Some(reason) = interim::History::read(sql, plan, backups).await?.as_ref().and_then(|it| it.failure()) {
+    let interim_history = History::new(&plan.settings, backups, interim::list(sql).await?);
+    if let Some(reason) = interim_history.as_ref().and_then(History::failure) {
         let problem = format!("the platform's changes since the last backup are not saved: {reason}");
         warnings.push(warning(Topic::NoBackup, "interim", problem, "remove the cause, and type flynn backup run"));
     }
@@ -60,7 +62,7 @@ pub(crate) async fn warnings(sql: &mut PgConnection, plan: &Plan, backups: &[Sto
 async fn of_logs(sql: &mut PgConnection, plan: &Plan) -> Result<Vec<Warning>> {
     let mut failures = BTreeMap::from_iter(archived_log::lasting_failures(sql).await?);
     let mut first_databases = BTreeMap::new();
-    for database in log_index::logged_databases(sql).await? {
+    for database in logged_databases::list(sql).await? {
         first_databases.entry(database.server).or_insert(database.created_at);
     }
 

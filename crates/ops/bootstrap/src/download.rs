@@ -5,6 +5,7 @@ use std::path::Path;
 
 use chrono::{DateTime, Utc};
 use flynn_backup::BackupFile;
+use flynn_destination::copies::{Candidate, ItemData};
 use flynn_destination::log_index::Summary;
 use flynn_destination::streams::{self, Chunks};
 use flynn_destination::{Bucket, host_folder, names};
@@ -42,7 +43,7 @@ pub(crate) async fn open_backup(
 
     if let (Some(id), None) = (&source.backup_id, source.time) {
         print(&format!("downloading the backup {id}"));
-        let archive = bucket.whole_backup(id, true).await.with_context(|| format!("read the backup {id}"))?;
+        let archive = bucket.whole_backup(id).await.with_context(|| format!("read the backup {id}"))?;
         return Ok((Some(join(archive, &options.state).await?), None));
     }
 
@@ -65,6 +66,21 @@ pub(crate) async fn open_backup(
     let plan = RestorePlan::new(point, &backup.contents.clone().unwrap_or_default(), &copy_times.take(), &summary);
     plan.lines.iter().for_each(|line| print(line));
     Ok((Some(backup), Some(plan)))
+}
+
+/// Returns the last copy of an item that the backup does not list. A backup in a single file has none.
+pub(crate) async fn earlier_copy(
+    options: &Options,
+    plan: Option<&RestorePlan>,
+    item: &str,
+) -> std::io::Result<Option<(Candidate, ItemData)>> {
+    if let Some(path) = &options.backup {
+        return host_folder::open_copy(path, item).await;
+    }
+
+    let Some(source) = &options.bucket else { return Ok(None) };
+    let Some(id) = plan.map(|plan| &plan.point.platform.id).or(source.backup_id.as_ref()) else { return Ok(None) };
+    Bucket::open(&source.destination)?.open_copy(id.clone(), item.to_owned()).await
 }
 
 async fn choose_point(

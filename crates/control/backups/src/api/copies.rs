@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use flynn_backup_plan::copies::StoredCopy;
 use flynn_core::ApiState;
 use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_endpoints::{Endpoints, QueryInput};
@@ -15,7 +16,7 @@ use flynn_types::backup::{AppBackup, BackupCopy, BackupState, CopyFilter, CopySt
 use flynn_types::controller::App;
 use sqlx::PgConnection;
 
-use crate::copies::{self, StoredCopy};
+use crate::copies;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()

@@ -10,6 +10,7 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use chrono::Utc;
 use flynn_archive::{Key, parts};
+use flynn_backup_plan::copies::BackupLocation;
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::{ApiState, formations};
 use flynn_destination::Bucket;
@@ -26,7 +27,6 @@ use flynn_types::controller::Resource;
 use futures_util::{FutureExt as _, StreamExt as _};
 use sqlx::PgConnection;
 
-use crate::location::BackupLocation;
 use crate::{archive, archived_log, copies, queries, schedule, source, stored_data, system_apps, warnings};
 
 const OTHER_KEY: &str = "the backups at this destination have another key, so the key that you have saved would open no later backup. \
@@ -44,6 +44,7 @@ pub(super) fn endpoints() -> Endpoints {
         .query::<ArchiveFilter>()
         .get("/backup-archive", Permission::Cluster, "Make a backup with volumes and network rules", stream)
         .query::<BackupOptions>()
+        .parameter::<bool>("skip_unreadable", "Goes on without data that cannot be read, and lists it in contents.json")
         .put("/backup-settings", Permission::Cluster, "Change the settings of backups", configure)
         .query::<SettingsOptions>()
         .request::<BackupSettings>()
@@ -97,9 +98,19 @@ async fn download(
     Ok(tar_response(stored_data::open_whole(&api, &reference, filter.app).await?))
 }
 
-async fn stream(State(api): State<ApiState>, QueryInput(options): QueryInput<BackupOptions>) -> Result<Response> {
+#[derive(serde::Deserialize)]
+struct StreamOptions {
+    #[serde(default)]
+    skip_unreadable: bool,
+}
+
+async fn stream(
+    State(api): State<ApiState>,
+    QueryInput(options): QueryInput<BackupOptions>,
+    QueryInput(StreamOptions { skip_unreadable }): QueryInput<StreamOptions>,
+) -> Result<Response> {
     system_apps::describe(&api).await?;
-    Ok(tar_response(archive::whole(&api, options)))
+    Ok(tar_response(archive::whole(&api, options, skip_unreadable)))
 }
 
 fn announce_failure(err: io::Error) -> Chunks {

@@ -220,7 +220,7 @@ async fn a_bootstrap_passes_the_snapshot_and_its_own_credentials_to_the_new_cont
     let contents = Contents { volumes: vec![saved.clone()], ..Contents::default() };
     bucket.write(&names::copy("1-a", "ITEM"), snapshot.to_archive(&contents), 0).await.unwrap();
 
-    let member = members::find(bucket.whole_backup("1-a", false).await.unwrap(), &saved.member()).await.unwrap();
+    let member = members::find(bucket.whole_backup("1-a").await.unwrap(), &saved.member()).await.unwrap();
 
     let VolumeFiles::Restic(found, found_in) = VolumeFiles::read(member).await.unwrap() else { panic!("it has files") };
     assert_eq!((found, found_in), (snapshot, destination));

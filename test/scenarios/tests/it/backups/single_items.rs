@@ -29,16 +29,23 @@ fn a_broken_database_costs_only_its_own_app_the_backup() {
 
     psql(&shell, "blog", &format!("UPDATE posts SET title = 'second'; {UNRESTORABLE}"));
     psql(&shell, "shop", LARGE_TABLE);
+    // An interrupted `flynn cluster restore` leaves this mark.
+    shell.run("flynn create -r '' half; flynn -a half resource add postgres; flynn -a half meta set flynn-restore-unfinished=1");
     assert_contains(
         &shell.refused("flynn backup run"),
-        &["has no good copy of the postgres", "of blog (unproven)", "odd"],
+        &["has no good copy of the postgres", "of blog (unproven)", "odd", "of half (failed)", "is unfinished"],
     );
+    assert_contains(&shell.attempt("flynn-host status").1, &["the restore of half is unfinished"]);
+    an_unreadable_database_leaves_the_last_file_and_saves_the_rest_beside_it(&shell);
     the_right_people_learn_of_it(&shell);
 
     assert_contains(&shell.run("flynn -a blog resource restore --as LATEST"), &["the older copy of", first.trim()]);
     assert_eq!(shell.run("flynn -a blog pg psql --resource LATEST -- -Atc 'TABLE posts'"), "first\n");
     a_database_above_the_default_size_restores(&platform, &shell);
-    a_vanished_copy_is_passed_over(&shell, &store, first.trim());
+    a_vanished_or_damaged_copy_is_passed_over(&shell, &store, first.trim());
+
+    let replace = "flynn backup configure --destination s3://backups-s3/production --key-file new.txt --replace-key";
+    assert_contains(&shell.run(&format!("{credentials}{replace}")), &["Made a new key", "Keep the old key too"]);
     platform.cluster.down().unwrap();
 }
 
@@ -53,6 +60,22 @@ fn another_key_is_refused(shell: &Repository<'_>, credentials: &str) {
     shell.run("test ! -e absent.txt; flynn backup configure --destination none");
     assert_contains(&shell.refused(&format!("{configure} other.txt")), &["have another key"]);
     shell.run(&format!("{configure} backup-key.txt"));
+}
+
+fn an_unreadable_database_leaves_the_last_file_and_saves_the_rest_beside_it(shell: &Repository<'_>) {
+    // The record then names a database that its server lacks.
+    let database = shell.run("flynn -a half env get PGDATABASE");
+    let update = "UPDATE resources SET external_id = left(external_id, -8) || '00000000' WHERE external_id LIKE";
+    psql(shell, "controller", &format!("{update} '%:{}'", database.trim()));
+
+    let failure = shell.refused("echo last >cluster.tar; flynn cluster backup -q --file cluster.tar");
+    assert_contains(&failure, &["cannot back up the postgres resource", "of half", "cluster.tar.incomplete"]);
+    assert_eq!(shell.run("cat cluster.tar"), "last\n");
+
+    let summary = shell.run("flynn cluster restore --check --file cluster.tar.incomplete");
+    assert_contains(&summary, &["an incomplete backup", "of half, which cannot be read"]);
+    assert!(!summary.contains("of shop"), "{summary}");
+    shell.run("flynn -a half delete -y");
 }
 
 fn the_right_people_learn_of_it(shell: &Repository<'_>) {
@@ -76,16 +99,29 @@ fn a_database_above_the_default_size_restores(platform: &Platform, shell: &Repos
     assert_eq!(shell.run("flynn -a shop pg psql --resource LARGE -- -Atc 'SELECT count(*) FROM orders'"), "30000\n");
 }
 
-fn a_vanished_copy_is_passed_over(shell: &Repository<'_>, store: &Store, first_backup: &str) {
+fn a_vanished_or_damaged_copy_is_passed_over(shell: &Repository<'_>, store: &Store, first_backup: &str) {
     let newest = shell.run("flynn -a shop backup copies | awk '$2 == \"good\" { print $(NF - 2) \"/\" $1; exit }'");
     assert!(!newest.contains(first_backup), "{newest}");
-    store.delete(&format!("production/items/{}.tar.age", newest.trim()));
+    let file = format!("production/items/{}.tar.age", newest.trim());
+    let restore = "flynn -a shop resource restore --as EARLY";
+    store.delete(&file);
 
-    shell.run("flynn -a shop resource restore --as EARLY");
+    assert_contains(&shell.refused(restore), &["its file is missing", "Choose an earlier backup"]);
+    assert_contains(&shell.run(restore), &["(missing)", "the older copy of", first_backup]);
     let tables = "SELECT string_agg(tablename, ' ') FROM pg_tables WHERE tableowner = current_user";
     assert_eq!(shell.run(&format!("flynn -a shop pg psql --resource EARLY -- -Atc \"{tables}\"")), "early\n");
     assert_contains(&shell.run("flynn -a shop backup copies"), &[" missing ", "its file is missing"]);
     assert_contains(&shell.run("flynn notification problems"), &["of shop is not good"]);
+
+    // The file comes back, but with other bytes.
+    store.overwrite(&file, "age-encryption.org/v1 and then something else");
+    let (_, backup) = newest.trim().split_once('/').unwrap();
+    let failure = shell.refused(&format!("flynn -a shop resource restore --backup {backup} --as DAMAGED"));
+    assert_contains(&failure, &[backup, "is damaged", "Choose an earlier backup"]);
+    assert_contains(&shell.run("flynn -a shop backup copies"), &[" unproven ", "its file is damaged"]);
+
+    let failure = shell.refused(&format!("flynn cluster restore -y --backup {backup} --app shop --as damaged"));
+    assert_contains(&failure, &["of shop: the file of the backup", "is damaged"]);
 }
 
 mod slow {
@@ -208,6 +244,7 @@ mod slow {
 
         wait_for_output(shell, "sleep 1; flynn -a shop backup copies 2>&1 | grep -c ' good '", "1");
         assert_eq!(psql(shell, "controller", "SELECT count(snapshot) FROM backup_copies"), "0");
+        wait_for_output(shell, "sleep 1; flynn backup 2>&1 | grep -c 'Left out: a snapshot of restic'", "1");
     }
 
     /// Returns the description of the files in the last backup.

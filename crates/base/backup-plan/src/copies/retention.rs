@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_types::backup::{BackupCopy, BackupSettings, CopyState};
 
+use super::record::DAMAGED;
+
 const KEPT_ON_HOSTS: usize = 3;
 /// Of each state, among the copies that are newer than the last usable one.
 const KEPT_FAILURES: usize = 3;
@@ -15,17 +17,18 @@ const GONE_ITEM_GRACE: TimeDelta = TimeDelta::days(7);
 
 /// The finished copies of one item.
 #[derive(Default)]
-pub(crate) struct History<'a> {
+pub(super) struct History<'a> {
     /// Newest first, each with whether it is on a host.
-    pub(crate) copies: Vec<(&'a BackupCopy, bool)>,
+    pub(super) copies: Vec<(&'a BackupCopy, bool)>,
     /// The last copy has not fitted on a host.
-    pub(crate) needs_room: bool,
-    pub(crate) gone_since: Option<DateTime<Utc>>,
+    pub(super) needs_room: bool,
+    pub(super) gone_since: Option<DateTime<Utc>>,
     /// The backup whose own archive holds the item's last good copy, as the archives of earlier releases do.
-    pub(crate) last_good_archive: Option<&'a str>,
+    pub(super) last_good_archive: Option<&'a str>,
 }
 
 /// The days, weeks and months that have a copy already. Only those count, so a long outage deletes nothing.
+#[derive(Clone)]
 struct Periods([(&'static str, u16, BTreeSet<String>); 3]);
 
 impl Periods {
@@ -45,7 +48,7 @@ impl Periods {
 }
 
 /// Takes the histories by item, where the platform's has the empty id. Returns the item and the backup of each expired copy.
-pub(crate) fn expired<'a>(
+pub(super) fn expired<'a>(
     histories: &BTreeMap<&'a str, History<'a>>,
     settings: &BackupSettings,
     now: DateTime<Utc>,
@@ -105,6 +108,9 @@ fn kept<'a>(
                 CopyState::Unproven => unproven_periods.take(time) || count(copy.state) < KEPT_FAILURES,
                 state => count(state) < KEPT_FAILURES,
             };
+        } else if copy.error.starts_with(DAMAGED) {
+            // Most of its data may still be readable. It stays as long as a usable copy would, but displaces none.
+            is_kept |= if *is_on_host { newer_usable < limit_on_hosts } else { usable_periods.clone().take(time) };
         }
 
         if is_kept {
@@ -183,6 +189,16 @@ mod tests {
     fn a_volume_that_is_never_quiet_keeps_a_history_of_unproven_copies() {
         let copies = nightly(0, &[Unproven; 365]);
         assert_eq!(ages(History::default(), history(&copies, false), &BackupSettings::default())[1], A_YEAR_THINNED);
+    }
+
+    #[test]
+    fn a_monthly_copy_in_which_a_restore_has_found_damage_stays_beside_the_next_one() {
+        let mut copies = nightly(0, &[Good; 365]);
+        for age in [60, 200] {
+            (copies[age].state, copies[age].error) = (Unproven, format!("{DAMAGED} (bad byte)"));
+        }
+        let [_, kept] = ages(History::default(), history(&copies, false), &BackupSettings::default());
+        assert_eq!(kept[9..], [30, 60, 61, 91, 121, 152]);
     }
 
     #[test]
