@@ -3,7 +3,7 @@
 //! [`complete`] defines the members of a cluster backup, and [`cluster`] those that earlier clients write. [`BackupFile`] reads both.
 //! [`postgres`] has the commands that dump and load one database.
 //! [`restore`] is the protocol between the client and a restore job. [`runner`] chooses the image for a restored slug.
-//! [`redirect`] and [`uptime`] have the decisions that the restores of an app and of a single database share.
+//! [`redirect`], [`row_counts`] and [`uptime`] have the decisions that the restores of an app and of a single database share.
 //!
 //! **Invariant:** the backups of earlier releases still restore, and an earlier release refuses a complete backup.
 
@@ -15,6 +15,7 @@ mod file;
 pub mod postgres;
 pub mod redirect;
 pub mod restore;
+pub mod row_counts;
 pub mod runner;
 pub mod uptime;
 

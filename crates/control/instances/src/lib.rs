@@ -7,6 +7,7 @@
 //!
 //! [`provision()`] starts an instance for its first resource, by the same rules as for any other app. The controller then creates,
 //! dumps and loads tenants through the primary's API, which is the same for every engine (`crates/data/sirenia/src/tenants.rs`).
+//! Every load goes through [`load`], which checks for room and verifies the rows.
 //!
 //! One background task publishes a directory in discoverd. Hosts build their firewalls from it, and find the instances by it while
 //! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup.
@@ -23,6 +24,7 @@
 mod api;
 mod cluster;
 mod give_up;
+pub mod load;
 mod order;
 mod provision;
 mod readable;

@@ -5,45 +5,46 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use flynn_core::ApiState;
 use flynn_core::hosts::{self, DiskSpace};
 use flynn_store::{self as store, Error, HasUuid as _, Result};
 use flynn_types::controller::JobState;
 use flynn_types::engine::InstanceName;
 use flynn_types::error::ApiError;
-use futures_util::future::BoxFuture;
+
+use crate::load::Disks;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// More than a load writes between two polls. A small disk keeps a twentieth instead.
 const RESERVE_BYTES: u64 = 1 << 30;
 
-/// Runs a load, unless a host of the instance has used up its reserve, or until one has.
-pub(crate) async fn guard(api: &ApiState, instance: InstanceName, load: BoxFuture<'_, Result<()>>) -> Result<()> {
-    Box::pin(check(api, instance)).await?;
-    tokio::select! {
-        loaded = load => loaded,
-        err = Box::pin(wait_until_used_up(api, instance)) => Err(err),
+/// The disks of the hosts that run the peers of an instance. A host that cannot be asked does not count.
+pub(crate) struct InstanceDisks<'a> {
+    pub(crate) api: &'a ApiState,
+    pub(crate) instance: InstanceName,
+}
+
+#[async_trait]
+impl Disks for InstanceDisks<'_> {
+    async fn check_room(&self) -> Result<()> {
+        let Ok(Some((host, space))) = find_full_host(self.api, self.instance).await else { return Ok(()) };
+
+        let text = format!(
+            "there is no room for the copy: the host {host} of {} has only {}MB free. \
+             Free some space there, for example with `flynn undelete --purge`, or add a host and use --dedicated",
+            self.instance,
+            space.free >> 20
+        );
+        Err(ApiError::conflict(text).into())
     }
-}
 
-/// Fails if a host of the instance has used up its reserve. A host that cannot be asked does not count.
-pub(crate) async fn check(api: &ApiState, instance: InstanceName) -> Result<()> {
-    let Ok(Some((host, space))) = find_full_host(api, instance).await else { return Ok(()) };
-
-    let text = format!(
-        "there is no room for the copy: the host {host} of {instance} has only {}MB free. \
-         Free some space there, for example with `flynn undelete --purge`, or add a host and use --dedicated",
-        space.free >> 20
-    );
-    Err(ApiError::conflict(text).into())
-}
-
-/// Returns the error of [`check`] once there is one.
-async fn wait_until_used_up(api: &ApiState, instance: InstanceName) -> Error {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        if let Err(err) = check(api, instance).await {
-            return err;
+    async fn wait_until_full(&self) -> Error {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Err(err) = self.check_room().await {
+                return err;
+            }
         }
     }
 }

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use flynn_core::ApiState;
 use flynn_database::saved_dumps;
-use flynn_destination::streams::Chunks;
+use flynn_destination::streams::{self, Chunks};
 use flynn_sirenia_client::TenantClient;
 use flynn_store as store;
 use flynn_store::{Result, invalid};
@@ -19,8 +20,9 @@ use futures_util::{Stream, StreamExt as _};
 use sqlx::PgConnection;
 
 use crate::cluster::{random_name, request_error};
-use crate::watched::Watched;
-use crate::{readable, room, server};
+use crate::load::{self, Disks as _, LoadError, Target};
+use crate::room::InstanceDisks;
+use crate::{readable, server};
 
 /// Stops or starts a dedicated instance. In a shared server, the tenant gets a password that nobody knows, or its own again.
 pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) -> Result<()> {
@@ -113,11 +115,15 @@ pub async fn create_as(
     let creating = async {
         let tenant = server::ensure(api, id.instance, options, &password).await?.tenant(&id.user, &id.database);
         tenant.ensure(&password).await.map_err(request_error)?;
-        let Some(dump) = dump else { return Ok(()) };
 
-        let (dump, limits) = dump.await?;
-        room::guard(api, id.instance, Box::pin(load(&tenant, id.instance.engine, &password, dump))).await?;
-        tenant.set_limits(&limits).await.map(drop).map_err(request_error)
+        // A controller that was paused may have created the tenant after its removal.
+        store::instance::remove_after(&mut *api.sql().await?, &id, LEASE_SECONDS).await?;
+
+        if let Some(dump) = dump {
+            let (dump, limits) = dump.await?;
+            fill(api, id.instance, &tenant, &password, dump, &limits).await?;
+        }
+        Result::<()>::Ok(())
     };
     let created = tokio::select! {
         created = creating => created,
@@ -130,19 +136,57 @@ pub async fn create_as(
     created.map(|()| Resource { external_id: id.to_string(), env: id.variables(&password), ..Resource::default() })
 }
 
-/// Loads a dump, and leaves the tenant without limits on its size. Proofs and restores all load in this way.
-///
-/// Fails with the reason of the dump's source, if that is what has failed.
-pub async fn load(tenant: &TenantClient, engine: &Engine, password: &str, dump: Chunks) -> Result<()> {
-    // The original may have had higher limits than the server's defaults, and building its indexes needs temporary files.
-    if engine.can_share {
-        let mut unlimited = DatabaseLimits::default();
-        (unlimited.size_bytes, unlimited.temp_bytes) = (Some(0), Some(0));
-        tenant.set_limits(&unlimited).await.map_err(request_error)?;
+/// Fails unless the tenant from [`create_as`] still exists. Call this in the transaction that records its resource.
+pub async fn check_leased(sql: &mut PgConnection, external_id: &str) -> Result<()> {
+    let lease = sqlx::query("SELECT FROM tenant_removals WHERE external_id = $1 AND due_at > now() FOR UPDATE");
+    match lease.bind(external_id).fetch_optional(sql).await? {
+        Some(_) => Ok(()),
+        None => Err(ApiError::unavailable("the copy was removed while its controller was paused").into()),
+    }
+}
+
+/// A tenant behind the API of its primary.
+struct RemoteTenant<'a> {
+    client: &'a TenantClient,
+    engine: &'a Engine,
+    password: &'a str,
+}
+
+#[async_trait]
+impl Target for RemoteTenant<'_> {
+    fn engine(&self) -> &Engine {
+        self.engine
     }
 
-    let (dump, source) = Watched::of(dump);
-    source.explain(tenant.load(password, dump).await.map_err(request_error))
+    async fn set_limits(&self, limits: &DatabaseLimits) -> Result<()> {
+        self.client.set_limits(limits).await.map(drop).map_err(request_error)
+    }
+
+    async fn load(&self, dump: Chunks) -> Result<()> {
+        self.client.load(self.password, dump).await.map_err(request_error)
+    }
+
+    async fn dump_with_counts(&self) -> Result<Chunks> {
+        Ok(streams::from_body(self.client.dump_with_counts(true).await.map_err(request_error)?.bytes))
+    }
+}
+
+/// Runs [`load::fill`] for an empty tenant of an instance.
+pub async fn fill(
+    api: &ApiState,
+    instance: InstanceName,
+    client: &TenantClient,
+    password: &str,
+    dump: Chunks,
+    limits: &DatabaseLimits,
+) -> Result<u64, LoadError> {
+    let tenant = RemoteTenant { client, engine: instance.engine, password };
+    Box::pin(load::fill(&tenant, &InstanceDisks { api, instance }, dump, limits)).await
+}
+
+/// Like [`fill`], in the platform's server during a bootstrap. No app runs yet, and the bootstrap sets the limits.
+pub async fn load(client: &TenantClient, engine: &Engine, password: &str, dump: Chunks) -> Result<()> {
+    Box::pin(load::load_and_verify(&RemoteTenant { client, engine, password }, dump)).await.map(drop)
 }
 
 pub async fn renew_lease(api: &ApiState, id: &TenantId) -> std::convert::Infallible {
@@ -207,15 +251,15 @@ pub async fn restore(
         resource.env.get(engine.password_variable).ok_or_else(|| invalid("", "the resource has no password"))?;
     let tenant = server::ensure(api, id.instance, options, password).await?.tenant(&id.user, &id.database);
 
-    Box::pin(room::check(api, id.instance)).await?;
+    // A refusal must come before the present data is removed.
+    InstanceDisks { api, instance: id.instance }.check_room().await?;
 
     // Until the data is complete, another password keeps the app from using half of it.
     let interim = if engine.can_share { random_name() } else { password.clone() };
     tenant.remove().await.map_err(request_error)?;
     tenant.ensure(&interim).await.map_err(request_error)?;
-    room::guard(api, id.instance, Box::pin(load(&tenant, engine, &interim, dump.boxed()))).await?;
+    fill(api, id.instance, &tenant, &interim, dump.boxed(), &DatabaseLimits::default()).await?;
     tenant.ensure(password).await.map_err(request_error)?;
-    tenant.set_limits(&DatabaseLimits::default()).await.map_err(request_error)?;
     store::instance::mark_refilled(&mut *api.sql().await?, &resource.id).await?;
 
     api.wakeups.instances.wake();

@@ -69,7 +69,7 @@ pub async fn apply(sql: &mut PgConnection, user: &str, database: &str, header: &
 }
 
 /// Counts in the transaction that shares its snapshot with a running dump.
-pub(crate) async fn count_rows(sql: &mut PgConnection) -> sqlx::Result<BTreeMap<String, u64>> {
+pub async fn count_rows(sql: &mut PgConnection) -> sqlx::Result<BTreeMap<String, u64>> {
     let tables: Vec<(String, String)> = sqlx::query_as(TABLES).fetch_all(&mut *sql).await?;
     sql.execute("SAVEPOINT counting").await?;
 

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use flynn_backup::postgres::{RESTORE, environment};
+use flynn_backup::row_counts;
 use flynn_postgres::{catalog, dump_header};
 use flynn_types::controller::Resource;
 use sqlx::postgres::PgConnection;
@@ -24,6 +25,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_QUOTED_BYTES: usize = 2000;
 
 const DISCONNECT: &str = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = ANY ($1)";
+
+/// Not every version has all of these settings.
+const WITHOUT_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('statement_timeout', 'idle_in_transaction_session_timeout', 'transaction_timeout')";
 
 const COPY: &str = r#"set -o pipefail
 PGHOST=$SAVED_HOST PGUSER=$SAVED_USER PGDATABASE=$SAVED_DATABASE pg_dump --format=custom --no-owner --no-acl |
@@ -140,6 +145,14 @@ impl<'a> Databases<'a> {
             )));
         }
 
+        // The same check as after a load into an instance.
+        let saved_rows = count_rows(self.saved.connect(saved_database).await?).await.with_context(loading)?;
+        let loaded_rows = count_rows(self.connect_to(&new).await?).await.with_context(loading)?;
+        if let Some(difference) = row_counts::difference(&saved_rows, &loaded_rows) {
+            self.remove(&new).await?;
+            return Err(failure(format!("the copy of database {database} is incomplete: {difference}")));
+        }
+
         let settings = dump_header::read(&mut self.saved.connect("postgres").await?, saved_user, saved_database)
             .await
             .with_context(loading)?;
@@ -232,6 +245,17 @@ impl<'a> Databases<'a> {
             .with_context(|| format!("drop database {name}"))?;
         Ok(())
     }
+}
+
+/// Takes the connection of a superuser to an app's database.
+async fn count_rows(mut sql: PgConnection) -> sqlx::Result<BTreeMap<String, u64>> {
+    // The app's settings for its database must not apply.
+    for statement in ["SET ROLE NONE; SET search_path = pg_catalog", WITHOUT_TIMEOUTS, "BEGIN READ ONLY"] {
+        sql.execute(statement).await?;
+    }
+    let rows = dump_header::count_rows(&mut sql).await?;
+    sql.close().await?;
+    Ok(rows)
 }
 
 /// Whether a name is safe in SQL and short enough for a suffix. Providers create only such names.

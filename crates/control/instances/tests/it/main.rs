@@ -74,6 +74,18 @@ async fn the_instance_of_a_deleted_resource_stops_until_that_is_undeleted() {
 }
 
 #[tokio::test]
+async fn a_paused_controller_cannot_record_a_copy_whose_removal_is_due_or_done() {
+    let company = Company::new().await;
+    let sql = &mut company.controller.database.connect().await;
+    let leases = "INSERT INTO tenant_removals VALUES ('leased', now() + '3 min'), ('due', now())";
+    sqlx::raw_sql(leases).execute(&mut *sql).await.unwrap();
+
+    for (tenant, is_leased) in [("leased", true), ("due", false), ("removed", false)] {
+        assert_eq!(flynn_instances::tenant::check_leased(sql, tenant).await.is_ok(), is_leased, "{tenant}");
+    }
+}
+
+#[tokio::test]
 async fn another_controller_deletes_the_instance_of_a_failed_request() {
     let company = Company::new().await;
     let instance = request_redis(&company).await;
