@@ -1,19 +1,17 @@
 //! Continues the long operations of all kinds.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_background::{Outcome, Pass, Task};
 use flynn_core::ApiState;
-use flynn_operations::{Kind, Runner, Timing};
+use flynn_operations::{Runner, Timing};
 use flynn_store::{Error, Result};
 
 /// Finds the operations of a controller that has died. Their apps may be stopped until then.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) fn task(api: &ApiState) -> Task {
-    let kinds: Vec<Arc<dyn Kind>> =
-        vec![Arc::new(flynn_moves::ResourceMove::new(api)), Arc::new(flynn_moves::ResourceRestore::new(api))];
+    let kinds = flynn_moves::kinds(api);
     let runner = Runner::new(api.pool.clone(), kinds, Timing::default(), api.tasks.clone(), api.shutdown.clone());
 
     let pass = Claiming { api: api.clone(), runner, is_bootstrapped: !api.mode.is_cluster() };

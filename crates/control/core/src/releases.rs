@@ -9,9 +9,9 @@ mod rules;
 mod services;
 
 pub use access::{TOOL_APPS, as_tool};
-pub use create::{ReleaseOptions, create, renew_stopped, renew_stopped_as};
+pub use create::{ReleaseOptions, create, renew_stopped_as};
 pub(crate) use current::make_current;
 pub use current::{of_app, set_current};
-pub use delete::delete;
+pub use delete::{delete, supersede};
 pub(crate) use privileges::Granted;
 pub(crate) use rules::check_job;

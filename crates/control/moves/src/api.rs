@@ -16,7 +16,7 @@ use flynn_types::operation::{MoveTarget, Operation, RESOURCE_MOVE, RESOURCE_REST
 use sqlx::PgConnection;
 
 use crate::notes::{Notes, label};
-use crate::{restore, steps};
+use crate::steps;
 
 /// The past to which a resource goes back, and the server of the copy. A dedicated database stays dedicated, with its memory.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
@@ -79,10 +79,7 @@ async fn start_restore(
 }
 
 async fn start(api: &ApiState, caller: &Caller, app: &App, mut notes: Notes) -> Result<Operation> {
-    let (kind, steps, title, participle) = match notes.point {
-        Some(_) => (RESOURCE_RESTORE, &restore::STEPS[..], "Restore", "restored"),
-        None => (RESOURCE_MOVE, &steps::STEPS[..], "Move", "moved"),
-    };
+    let (kind, participle) = if notes.is_restore() { (RESOURCE_RESTORE, "restored") } else { (RESOURCE_MOVE, "moved") };
     if app.is_system() {
         let text = format!("{} is part of the cluster, so its database cannot be {participle}", app.name);
         return Err(invalid("", text));
@@ -105,9 +102,12 @@ async fn start(api: &ApiState, caller: &Caller, app: &App, mut notes: Notes) -> 
         kind,
         app_id: app.uuid()?.0,
         objects: vec![app.uuid()?.0, store::parse_uuid(&attachment.resource.id)?],
-        description: format!("{title} {}", label(&attachment)),
+        description: format!("{} {}", notes.title(), label(&attachment)),
         author: audit::author(),
-        steps: steps.iter().map(|(name, description)| ((*name).to_owned(), (*description).to_owned())).collect(),
+        steps: steps::of(&notes)
+            .iter()
+            .map(|(name, description)| ((*name).to_owned(), (*description).to_owned()))
+            .collect(),
         data: serde_json::json!(notes),
     };
     let operation = flynn_operations::start(change.sql(), new).await.map_err(operations::request_error)?;
@@ -124,7 +124,7 @@ async fn check_order(api: &ApiState, caller: &Caller, app: &App, notes: &mut Not
     let app = store::app::lock(change.sql(), &app.id).await?;
     let resource = notes.check_replaceable(change.sql(), &app).await?.resource;
     let provider = store::resource::get_provider(change.sql(), &resource.provider_id).await?;
-    if notes.point.is_some() {
+    if notes.is_restore() {
         keep_kind_of_server(change.sql(), &resource, notes).await?;
     }
 

@@ -1,6 +1,9 @@
 //! Replaces an app's resource by a copy: `flynn resource move` and `flynn resource restore --replace`. They are two kinds of
 //! operation of `flynn-operations`.
 //!
+//! The [`steps`] decide, and act only through [`Effects`]. The module `cluster` has the real effects. The simulator in
+//! `tests/it/sim` runs the same steps, and the same load, through crashes and other faults.
+//!
 //! Each attempt to load has a tenant of its own. An interrupted load therefore starts over, and a controller that has lost the
 //! operation without noticing can only write to a tenant that nobody will use.
 //!
@@ -25,7 +28,7 @@
 //! | `load` | loads the past into a new resource of no app | deletes that resource, unless the app has got it |
 //! | `stop` | as in a move; also holds and stops one-off and scheduled jobs | as in a move, and ends the hold |
 //! | `switch` | exchanges the attachments in one transaction, with a release | stops the app, and exchanges them again |
-//! | `start` | waits until the jobs stay up, and becomes irreversible | |
+//! | `start` | waits until the jobs stay up, redirects the earlier releases, and becomes irreversible | |
 //!
 //! A restore does switch back: its copy is older than the app's code, so the app may be unable to run on it.
 //!
@@ -36,14 +39,14 @@
 #![forbid(unsafe_code)]
 
 mod api;
-mod copy;
+mod cluster;
 mod counts;
-mod jobs;
+mod effects;
 mod notes;
 mod own_variables;
-mod restore;
-mod steps;
+pub mod steps;
 
 pub use api::endpoints;
-pub use restore::ResourceRestore;
-pub use steps::ResourceMove;
+pub use cluster::kinds;
+pub use effects::{Effects, Transaction};
+pub use notes::{Notes, Pause, Trial};

@@ -15,58 +15,67 @@ use crate::own_variables::OwnVariables;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Notes {
-    pub(crate) resource_id: String,
-    pub(crate) target: MoveTarget,
+pub struct Notes {
+    pub resource_id: String,
+    pub target: MoveTarget,
     /// The memory for the team's quota. `None` if the author may exceed quotas.
-    pub(crate) quota_memory_bytes: Option<i64>,
+    pub quota_memory_bytes: Option<i64>,
     /// Set from the scale to zero until the app has its counts again.
-    pub(crate) pause: Option<Pause>,
+    pub pause: Option<Pause>,
     /// The requests for which the current step waits.
-    pub(crate) scale_requests: Vec<ScaleRequest>,
+    pub scale_requests: Vec<ScaleRequest>,
     /// The id of the tenant that an attempt has begun to load.
-    pub(crate) tenant: Option<String>,
+    pub tenant: Option<String>,
     /// The operation has become irreversible.
-    pub(crate) has_switched: bool,
+    pub has_switched: bool,
 
     /// Only a restore has this, and uses the fields below it.
-    pub(crate) point: Option<RestorePoint>,
-    pub(crate) is_cache: bool,
+    pub point: Option<RestorePoint>,
+    pub is_cache: bool,
     /// Keeps one-off and scheduled jobs from starting. `flynn_operations::holder_of_jobs` reads it.
-    pub(crate) holds_jobs: bool,
+    pub holds_jobs: bool,
     /// The id of the resource that has the loaded copy.
-    pub(crate) copy_id: Option<String>,
+    pub copy_id: Option<String>,
     /// Set while the app has the copy.
-    pub(crate) trial: Option<Trial>,
+    pub trial: Option<Trial>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Pause {
+pub struct Pause {
     /// The app's current release when it was stopped.
-    pub(crate) release_id: String,
+    pub release_id: String,
     /// The formations that were scaled to zero, with their former counts. `flynn_store::team::usage` reads them too.
-    pub(crate) before: Vec<Formation>,
+    pub before: Vec<Formation>,
     /// All formations right afterwards. Their `updated_at` also reveals a scale up and down again.
-    pub(crate) after: Vec<Formation>,
+    pub after: Vec<Formation>,
 }
 
-/// Has what a restore needs to switch back, or to report its success.
+/// Has what an operation needs to report its success, and a restore to switch back.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Trial {
+pub struct Trial {
     /// The name and the role that the old resource had before the switch.
-    pub(crate) old_name: String,
-    pub(crate) was_main: bool,
-    pub(crate) old_release_id: String,
-    pub(crate) new_release_id: String,
-    pub(crate) messages: Vec<String>,
+    pub old_name: String,
+    pub was_main: bool,
+    pub old_release_id: String,
+    pub new_release_id: String,
+    pub messages: Vec<String>,
 }
 
 impl Notes {
+    pub fn is_restore(&self) -> bool {
+        self.point.is_some()
+    }
+
     /// Returns the word for the operation in a message, both as a verb and as a noun.
     pub(crate) fn verb(&self) -> &'static str {
-        if self.point.is_some() { "restore" } else { "move" }
+        if self.is_restore() { "restore" } else { "move" }
+    }
+
+    /// Returns the first word in the descriptions of the operation and of its release.
+    pub(crate) fn title(&self) -> &'static str {
+        if self.is_restore() { "Restore" } else { "Move" }
     }
 
     pub(crate) fn options(&self) -> ResourceOptions {
@@ -97,7 +106,7 @@ impl Notes {
             return Err(ApiError::conflict(text).into());
         }
         // A restore does not read the old database.
-        if self.point.is_none() {
+        if !self.is_restore() {
             tenant::check_loaded(sql, &attachment.resource).await?;
         }
         self.check_own_variables(sql, app, &attachment).await?;
@@ -113,7 +122,7 @@ impl Notes {
 
         // A restore is an emergency, so it changes the URLs itself.
         let own = OwnVariables::of(sql, app, old).await?;
-        let names = if self.point.is_some() { own.names_without_urls() } else { own.names() };
+        let names = if self.is_restore() { own.names_without_urls() } else { own.names() };
         let Some(names) = names else { return Ok(()) };
 
         let text = format!(

@@ -13,18 +13,24 @@ use sqlx::PgConnection;
 
 type Env = BTreeMap<String, String>;
 
-/// The app's current release, without the variables that one of its resources provides.
+/// A release of the app, without the variables that one of its resources provides.
 pub(crate) struct OwnVariables<'a> {
     pub(crate) release: Release,
     attachment: &'a ResourceAttachment,
 }
 
 impl<'a> OwnVariables<'a> {
+    /// Takes the app's current release.
     pub(crate) async fn of(sql: &mut PgConnection, app: &App, attachment: &'a ResourceAttachment) -> Result<Self> {
         // The variables that would outlast a detachment also outlast a switch.
         let stored = store::release::current_of(sql, app).await?.unwrap_or_default();
         let release = AppData::of(sql, app).await?.without_resource(&attachment.resource.id).add_to(stored);
         Ok(Self { release, attachment })
+    }
+
+    /// The caller has removed the resource's variables from the release.
+    pub(crate) fn in_release(release: Release, attachment: &'a ResourceAttachment) -> Self {
+        Self { release, attachment }
     }
 
     /// Returns the names of those that lead to the resource as a list for a sentence, or `None` if there are none.

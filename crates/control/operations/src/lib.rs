@@ -37,5 +37,6 @@ mod runner;
 mod table;
 
 pub use kind::{Attempt, Kind, Progress, StepError, without_details};
+pub use record::Record;
 pub use requests::{NewOperation, RequestError, cancel, find, holder_of, holder_of_jobs, of_app, start};
 pub use runner::{Runner, Timing};

@@ -8,31 +8,31 @@ use crate::kind::StepError;
 /// no such limit, and neither has an irreversible operation: giving up would leave either of them half done.
 const MAX_ATTEMPTS: i32 = 6;
 
-/// A row of the table `operations`.
+/// A row of the table `operations`. It is public for the simulators of the kinds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Record {
-    pub(crate) operation: Operation,
-    pub(crate) data: serde_json::Value,
-    pub(crate) is_cancelled: bool,
-    pub(crate) is_irreversible: bool,
-    pub(crate) attempts: i32,
-    pub(crate) term: i64,
+pub struct Record {
+    pub operation: Operation,
+    pub data: serde_json::Value,
+    pub is_cancelled: bool,
+    pub is_irreversible: bool,
+    pub attempts: i32,
+    pub term: i64,
 }
 
 impl Record {
-    pub(crate) fn can_undo(&self) -> bool {
+    pub fn can_undo(&self) -> bool {
         self.operation.state == OperationState::Running && !self.is_irreversible
     }
 
     /// Turns the operation around. The caller has checked [`Self::can_undo`].
-    pub(crate) fn begin_undo(&mut self, reason: String) {
+    pub fn begin_undo(&mut self, reason: String) {
         self.operation.state = OperationState::Undoing;
         self.operation.error = reason;
         self.forget_attempts();
     }
 
     /// Returns the position of the step to run or to undo now. Returns `None` if the operation has ended.
-    pub(crate) fn begin_attempt(&mut self) -> Option<usize> {
+    pub fn begin_attempt(&mut self) -> Option<usize> {
         if self.can_undo() && self.attempts >= MAX_ATTEMPTS {
             let reason = match self.operation.retry_reason.as_str() {
                 "" => "its controller stopped",
@@ -64,7 +64,7 @@ impl Record {
     }
 
     /// Records the outcome of the attempt that [`Self::begin_attempt`] has begun.
-    pub(crate) fn end_attempt(&mut self, position: usize, outcome: Result<(), StepError>) {
+    pub fn end_attempt(&mut self, position: usize, outcome: Result<(), StepError>) {
         let step = &mut self.operation.steps[position];
         let was_undoing = step.state == StepState::Undoing;
 

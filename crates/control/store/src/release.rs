@@ -127,6 +127,18 @@ pub async fn insert(
     Ok(())
 }
 
+/// Gives a release the time, the author and the entries in the history that another release of its app has.
+pub async fn take_place_of(sql: &mut PgConnection, id: ReleaseUuid, original: ReleaseUuid) -> Result<()> {
+    let update = sqlx::query(
+        "WITH entries AS (UPDATE release_history h SET release_id = $1 FROM releases r
+                          WHERE r.release_id = $1 AND h.app_id = r.app_id AND h.release_id = $2)
+         UPDATE releases SET (created_at, author) = (SELECT created_at, author FROM releases WHERE release_id = $2)
+         WHERE release_id = $1",
+    );
+    update.bind(id).bind(original).execute(sql).await?;
+    Ok(())
+}
+
 pub async fn is_current(sql: &mut PgConnection, id: ReleaseUuid) -> Result<bool> {
     let current = sqlx::query_scalar("SELECT EXISTS (SELECT FROM apps WHERE release_id = $1)");
     Ok(current.bind(id).fetch_one(sql).await?)

@@ -89,14 +89,8 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
     Ok(created)
 }
 
-/// Makes a copy of the current release current, so that the history shows a change of the app's resources. The caller holds the
-/// lock of the app, which has no jobs.
-pub async fn renew_stopped(change: &mut Change, app: &App, description: &str) -> Result<Release> {
-    let current = store::release::current_of(change.sql(), app).await?.unwrap_or_default();
-    renew_stopped_as(change, app, current, description).await
-}
-
-/// Like [`renew_stopped`], with a copy of another release of the app. No rule is checked.
+/// Makes a copy of one of the app's releases current, so that the history shows a change of the app's resources. The caller holds
+/// the lock of the app, which has no jobs. No rule is checked.
 pub async fn renew_stopped_as(change: &mut Change, app: &App, base: Release, description: &str) -> Result<Release> {
     // With its own copy of the variables, which a controller of an earlier version needs.
     let release = AppData::of(change.sql(), app).await?.add_to(base);

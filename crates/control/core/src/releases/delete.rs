@@ -2,8 +2,9 @@
 
 use flynn_database::tasks::{Start, Task};
 use flynn_store as store;
-use flynn_store::{AppUuid, Change, Error, HasUuid as _, NewEvent, ReleaseUuid, Result, invalid};
-use flynn_types::controller::{App, EventType, ReleaseDeletion, ReleaseDeletionEvent};
+use flynn_store::{AppUuid, ArtifactUuid, Change, Error, HasUuid as _, NewEvent, ReleaseUuid, Result, invalid};
+use flynn_types::controller::{App, EventType, Release, ReleaseDeletion, ReleaseDeletionEvent};
+use uuid::Uuid;
 
 use crate::artifacts::unused_files;
 use crate::formations::scale_to_zero;
@@ -39,6 +40,25 @@ pub async fn delete(api: &ApiState, app: &App, release_id: &str) -> Result<()> {
             .await?;
     }
     change.commit().await
+}
+
+/// Replaces an earlier release by a changed copy, which gets a new id and the original's place in the history.
+///
+/// The caller holds the app's lock. A release that is current, or that another app runs, stays as it is.
+pub async fn supersede(change: &mut Change, app: &App, changed: &Release) -> Result<()> {
+    let (old_id, new_id) = (changed.uuid()?, ReleaseUuid(Uuid::new_v4()));
+    let is_shared = !store::formation::other_apps(change.sql(), old_id, app.uuid()?).await?.is_empty();
+    if is_shared || store::release::is_current(change.sql(), old_id).await? {
+        return Ok(());
+    }
+
+    // The copy comes first, because the deletion takes the artifacts that no other release has.
+    let artifacts = changed.artifact_ids.iter().map(|id| ArtifactUuid::parse(id)).collect::<Result<Vec<_>>>()?;
+    store::release::insert(change.sql(), new_id, app.uuid()?, changed, &artifacts).await?;
+    store::release::take_place_of(change.sql(), new_id, old_id).await?;
+
+    scale_to_zero(change, app, changed).await?;
+    store::release::delete(change.sql(), old_id).await.map(drop)
 }
 
 /// Emits the event of a deletion that needs no cleanup. As existing clients expect, its data lacks the app id.

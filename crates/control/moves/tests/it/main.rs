@@ -2,6 +2,7 @@
 //! the copy and the switch.
 
 mod restores;
+mod sim;
 
 use flynn_test_controller::{Company, RESOURCE, Response, id_of};
 use flynn_types::controller::{ExpandedFormation, Formation};

@@ -1,7 +1,7 @@
 //! Restores, without their load. The scenarios in `backups::mistakes` have the load, and jobs that really run.
 
 use flynn_test_controller::{Company, id_of};
-use flynn_types::controller::{Formation, Release, ResourceAttachment, ScaleRequest};
+use flynn_types::controller::{Formation, HistoryEntry, Release, ReleaseStatus, ResourceAttachment, ScaleRequest};
 use flynn_types::operation::{Operation, OperationState, StepState};
 use serde_json::{Value, json};
 
@@ -287,6 +287,52 @@ async fn an_apps_own_urls_follow_the_restore_with_their_options() {
     let release = current_release(&company).await;
     assert_eq!(release.env["DATABASE_URL"], format!("{NEW_URL}?sslmode=require"));
     assert_eq!(release.processes["web"].env["ORM_URL"], NEW_URL.replace("postgres:", "postgresql:"));
+}
+
+/// Returns the entries to which `flynn release rollback` can go, newest first.
+async fn replaced_releases(company: &Company) -> Vec<HistoryEntry> {
+    let mut history: Vec<HistoryEntry> = company.controller.get("/apps/shop/history").await.json();
+    history.retain(|entry| entry.status == ReleaseStatus::Replaced);
+    history
+}
+
+async fn roll_back(company: &Company) -> Release {
+    let previous = json!({ "id": replaced_releases(company).await[0].release_id });
+    company.controller.put("/apps/shop/release", &previous).await.json::<Value>();
+    current_release(company).await
+}
+
+#[tokio::test]
+async fn a_rollback_after_a_restore_does_not_lead_back_to_the_old_database() {
+    let company = company_with_copy().await;
+    set_own_variables(&company, |release| release["env"]["QUEUE_URL"] = format!("{OLD_URL}?pool=5").into()).await;
+    let (earlier, before) = (replaced_releases(&company).await, current_release(&company).await);
+    let operation = restore(&company).await;
+    complete_scale(&company, 0).await;
+    complete_scale(&company, 2).await;
+    assert_eq!(ended(&company, &operation).await.state, OperationState::Succeeded);
+    assert_eq!(replaced_releases(&company).await[1..], earlier, "the releases without the URL stay");
+
+    let release = roll_back(&company).await;
+
+    assert_eq!(release.env["QUEUE_URL"], format!("{NEW_URL}?pool=5"));
+    assert_eq!((&*release.env["DATABASE_URL"], &*release.env["OLD_33333333_DATABASE_URL"]), (NEW_URL, OLD_URL));
+    assert_eq!((release.artifact_ids, release.created_at), (before.artifact_ids, before.created_at));
+}
+
+#[tokio::test]
+async fn a_rollback_after_an_undone_restore_does_not_lead_to_the_copy() {
+    let company = company_with_copy().await;
+    set_own_variables(&company, |release| release["env"]["QUEUE_URL"] = OLD_URL.into()).await;
+    let operation = restore(&company).await;
+    complete_scale(&company, 0).await;
+    scale_request(&company, 2).await;
+    cancel(&company, &operation).await;
+    complete_scale(&company, 0).await;
+    complete_scale(&company, 2).await;
+    ended(&company, &operation).await;
+
+    assert_eq!(roll_back(&company).await.env["QUEUE_URL"], OLD_URL);
 }
 
 #[tokio::test]
