@@ -136,9 +136,14 @@ pub(crate) fn prepare_restore(backup: &BackupFile, state: &mut State, steps: &mu
         // Scheduled backups start with the cluster monitor, and must find all data.
         let monitor = steps.iter().position(|step| step.action == "cluster-monitor").unwrap_or(steps.len());
         steps.insert(monitor, Step { id: DATA_STEP.into(), action: DATA_STEP.into(), fields: Map::new() });
-        state.plan_once(DATA_STEP, Vec::<String>::new)?;
+        plan_data_step(state)?;
     }
     Ok(())
+}
+
+/// Keeps the plan of an interrupted run, which is a list if that run was of an earlier release.
+fn plan_data_step(state: &mut State) -> Result<()> {
+    state.plan_once(DATA_STEP, || Value::Object(Map::new())).map(drop)
 }
 
 fn image_named(steps: &[Step], name: &str) -> Result<Value> {
@@ -196,6 +201,17 @@ mod tests {
     use super::*;
     use crate::manifest::Manifest;
     use crate::records::AppResource;
+
+    #[test]
+    fn the_progress_of_an_earlier_release_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut state = State::open(&dir.path().join("state.json")).unwrap();
+        state.save_plan(DATA_STEP, &["postgres-a"]).unwrap();
+
+        plan_data_step(&mut state).unwrap();
+
+        assert_eq!(state.planned(DATA_STEP).unwrap(), Some(serde_json::json!(["postgres-a"])));
+    }
 
     #[test]
     fn images_are_found_by_the_variables_that_name_them() {

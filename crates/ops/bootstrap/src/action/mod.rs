@@ -5,6 +5,7 @@ mod administrator;
 mod app;
 mod certificate;
 mod check;
+mod data_progress;
 mod deploy;
 mod jobs;
 mod outcome;

@@ -1,6 +1,6 @@
 //! Has the controller replay the archived logs of a restore's plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use flynn_controller_client::Client;
 use flynn_types::backup::{Contents, LogReplay, SavedDatabase};
@@ -9,24 +9,20 @@ use flynn_types::engine::PLATFORM_SERVER;
 use flynn_types::error::with_causes;
 use flynn_types::time::GoTime;
 
+use super::data_progress::DataProgress;
 use crate::context::Context;
 use crate::error::{Result, ResultExt as _, failure};
 use crate::restore_plan::Item;
 
 /// The names of the databases must fit into one variable of the job.
 const MAX_DATABASES_PER_REPLAY: usize = 1000;
-/// Is among the members that are done while a database in the platform's server may be half replaced.
-const REPLACING_IN_PLATFORM: &str = "replacing-in-platform";
-/// Begins a note among the members that are done, as `note ID TEXT`. A resumed run must still report a lost log.
-const NOTE: &str = "note ";
 
 /// The data step of a restore, while it replays logs.
 pub(super) struct Replays<'a> {
     pub(super) controller: &'a Client,
     pub(super) contents: &'a Contents,
     pub(super) resources: &'a [Resource],
-    /// The members that are done or skipped, and the ids of the resources that have replayed their logs.
-    pub(super) done: &'a mut BTreeSet<String>,
+    pub(super) progress: &'a mut DataProgress,
 }
 
 impl Replays<'_> {
@@ -42,7 +38,7 @@ impl Replays<'_> {
 
         for ((server, time), items) in &plan.replays {
             let items: Vec<_> = items.iter().filter(|item| self.is_waiting(item)).collect();
-            let may_be_incomplete = server == PLATFORM_SERVER && self.done.contains(REPLACING_IN_PLATFORM);
+            let may_be_incomplete = server == PLATFORM_SERVER && self.progress.is_replacing_in_platform;
             request.at = (*time).into();
             request.resources = items.iter().filter(|item| !is_skipped(item)).map(|item| item.id.clone()).collect();
 
@@ -52,9 +48,7 @@ impl Replays<'_> {
             }
 
             for item in items {
-                let prefix = format!("{NOTE}{} ", item.id);
-                self.done.retain(|entry| !entry.starts_with(&prefix));
-                if self.done.contains(&item.id) {
+                if self.progress.filled.contains(&item.id) {
                     continue;
                 }
 
@@ -66,9 +60,9 @@ impl Replays<'_> {
                 };
                 let note = format!("{} {outcome}, because its log was not replayed: {reason}", item.description);
                 context.info(&note);
-                self.done.insert(prefix + &note);
+                self.progress.notes.insert(item.id.clone(), note);
             }
-            context.save_plan(self.done)?;
+            context.save_plan(self.progress)?;
         }
         Ok(())
     }
@@ -80,7 +74,8 @@ impl Replays<'_> {
     /// An app may have written to a database that an earlier run has finished.
     fn is_waiting(&self, item: &Item) -> bool {
         let member = self.saved(&item.id).and_then(SavedDatabase::member);
-        let is_done = self.done.contains(&item.id) || member.is_some_and(|member| self.done.contains(&member));
+        let DataProgress { members, filled, .. } = &*self.progress;
+        let is_done = filled.contains(&item.id) || member.is_some_and(|member| members.contains(&member));
         !is_done && self.resources.iter().any(|resource| resource.id == item.id)
     }
 
@@ -97,8 +92,9 @@ impl Replays<'_> {
             let mut request = request.clone();
             request.resources = ids.to_vec();
 
-            let has_marked = server == PLATFORM_SERVER && self.done.insert(REPLACING_IN_PLATFORM.to_owned());
-            context.save_plan(self.done)?;
+            let was_interrupted = self.progress.is_replacing_in_platform;
+            self.progress.is_replacing_in_platform |= server == PLATFORM_SERVER;
+            context.save_plan(self.progress)?;
             let failures = match self.controller.replay_log(&request).await {
                 // The databases of an instance can still get their copies.
                 Err(err) if server != PLATFORM_SERVER => ids.iter().map(|id| (id.clone(), with_causes(&err))).collect(),
@@ -109,28 +105,20 @@ impl Replays<'_> {
                     )
                 })?,
             };
-            if has_marked {
-                self.done.remove(REPLACING_IN_PLATFORM);
-            }
+            self.progress.is_replacing_in_platform = was_interrupted;
 
             for resource in self.resources.iter().filter(|it| ids.contains(&it.id) && !failures.contains_key(&it.id)) {
                 // The log's dump has no limits, so they are those of the copy.
                 let limits = self.saved(&resource.id).map(|saved| saved.limits).unwrap_or_default();
                 let limited = self.controller.set_database_limits(resource, &limits).await;
                 limited.with_context(|| format!("set the limits of the resource {}", resource.id))?;
-                self.done.insert(resource.id.clone());
+                self.progress.mark_filled(&resource.id);
             }
-            context.save_plan(self.done)?;
+            context.save_plan(self.progress)?;
             all_failures.extend(failures);
         }
         Ok(all_failures)
     }
-}
-
-/// Returns the notes of all runs, except for the databases that a later run has replayed.
-pub(super) fn notes(done: &BTreeSet<String>) -> Vec<&str> {
-    let notes = done.iter().filter_map(|entry| entry.strip_prefix(NOTE)?.split_once(' '));
-    notes.filter(|(id, _)| !done.contains(*id)).map(|(_, text)| text).collect()
 }
 
 /// Somebody who has asked for a time must decide whether the apps may start on older data.
@@ -144,13 +132,4 @@ fn refuse_failures(items: &[&Item], failures: &BTreeMap<String, String>) -> Resu
         item.description,
         ids.join(",")
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_resumed_bootstrap_still_names_the_database_that_has_lost_its_log() {
-        let done = ["postgres-a", "note a it has only its copy", "b", "note b it has no data"];
-        assert_eq!(super::notes(&done.map(str::to_owned).into()), ["it has only its copy"]);
-    }
 }
