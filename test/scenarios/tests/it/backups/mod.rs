@@ -3,6 +3,7 @@
 mod damage;
 mod lost_cluster;
 mod mistakes;
+mod safe_restores;
 mod sequences;
 mod single_items;
 mod store;
