@@ -214,7 +214,7 @@ impl Report {
             ),
             Some(disks) if disks.iter().any(has_unstable_name) => self.warn(
                 format!("the pool {pool} knows its disks by names that may change at the next boot"),
-                format!("while no job runs: zpool export {pool} && zpool import -d /dev/disk/by-id {pool}"),
+                format!("while no job runs: zpool export {pool} && zpool import -l -d /dev/disk/by-id {pool}"),
             ),
             Some(_) => {}
         }

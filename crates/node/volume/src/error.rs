@@ -28,6 +28,8 @@ pub enum VolumeError {
     NotASnapshot { id: String },
     #[error("volume {id} cannot be used: {reason}")]
     Failed { id: String, reason: String },
+    #[error("the files take {} MB, so volume {id} needs a size above {} MB", used_bytes >> 20, size_bytes >> 20)]
+    TooSmall { id: String, used_bytes: u64, size_bytes: u64 },
     #[error("not enough space in {}: {free_bytes} bytes are free, {needed_bytes} are needed", path.display())]
     NoSpace { path: PathBuf, needed_bytes: u64, free_bytes: u64 },
     #[error("the volume directory {} is used by another process", root.display())]
@@ -55,7 +57,7 @@ impl VolumeError {
         match self {
             Self::NotFound { .. } | Self::NoProvider { .. } => ErrorCode::ObjectNotFound,
             Self::Exists { .. } => ErrorCode::ObjectExists,
-            Self::InvalidId { .. } | Self::NotASnapshot { .. } => ErrorCode::Validation,
+            Self::InvalidId { .. } | Self::NotASnapshot { .. } | Self::TooSmall { .. } => ErrorCode::Validation,
             Self::Busy { .. } | Self::HasSnapshots { .. } | Self::Failed { .. } => ErrorCode::Conflict,
             Self::Stream(StreamError::Inexact(_)) => ErrorCode::Conflict,
             Self::Stream(err) if err.is_senders_fault() => ErrorCode::Validation,

@@ -12,6 +12,7 @@ use tracing::warn;
 use super::VolumeManager;
 use crate::error::VolumeError;
 use crate::provider::ProviderKind;
+use crate::record::VolumeRecord;
 use crate::stream;
 use crate::stream::capture::{Capture, VolumeUsers};
 use crate::stream::receive::Receiver;
@@ -20,6 +21,8 @@ use crate::stream::set_aside::Storage;
 /// Backups take at most a tenth of the disk, and leave a tenth of it free.
 const DISK_SHARE: u64 = 10;
 const MAX_DESCRIPTORS: usize = 100_000;
+/// Begins the name of a snapshot that exists only during an export.
+const EXPORT_PREFIX: &str = "export-";
 
 /// Says whether an export fails if it cannot send the files as they were at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,11 @@ pub(super) fn descriptor_limit() -> usize {
     limit.map_or(MAX_DESCRIPTORS, |limit| limit.min(MAX_DESCRIPTORS))
 }
 
+/// Whether the record is the snapshot of an export. One that outlives its daemon would occupy the pool for good.
+pub(super) fn is_export_snapshot(record: &VolumeRecord) -> bool {
+    record.snapshot.as_ref().is_some_and(|of| of.name.starts_with(EXPORT_PREFIX))
+}
+
 impl VolumeManager {
     /// Writes a volume's files as they were at one moment: from a snapshot on ZFS, and otherwise with a short pause of
     /// the volume's `users`.
@@ -56,7 +64,7 @@ impl VolumeManager {
     ) -> Result<(), VolumeError> {
         let kind = self.inner.provider(&self.inner.usable(id)?.record.provider)?.kind();
         let snapshot = match kind {
-            ProviderKind::Zfs { .. } => Some(self.snapshot(id).await?.id),
+            ProviderKind::Zfs { .. } => Some(self.snapshot_with_prefix(id, EXPORT_PREFIX).await?.id),
             ProviderKind::Dir { .. } => None,
         };
 
@@ -98,11 +106,16 @@ impl VolumeManager {
         let (this, id) = (self.clone(), id.to_owned());
         let received = flynn_tasks::blocking(move || {
             let _lock = this.inner.lock_exclusive(&id, "it is being restored")?;
-            let path = this.mount_path(&id)?;
+            let record = this.inner.usable(&id)?.record;
+            let provider = this.inner.provider(&record.provider)?;
+            let path = provider.path(&record);
+
+            provider.begin_import(&record)?;
             Receiver::open(&mut input)?.apply(&path)?;
 
             io::copy(&mut input, &mut io::sink()).map_err(VolumeError::io("receive", &path))?;
-            File::open(&path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(VolumeError::io("sync", &path))
+            File::open(&path).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(VolumeError::io("sync", &path))?;
+            provider.finish_import(&record)
         });
         received.await.map_err(|_| VolumeError::Stopped)?
     }

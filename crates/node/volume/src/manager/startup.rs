@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 use tracing::{info, warn};
 
+use super::backups::is_export_snapshot;
 use super::locks::lock_directory;
 use super::{Inner, MAX_OPERATIONS, MAX_TRANSFERS};
 use crate::config::{ProviderChoice, VolumeConfig};
@@ -63,7 +64,7 @@ impl Inner {
     fn restore(&self, records: Vec<VolumeRecord>) -> Result<(), VolumeError> {
         for record in records {
             let id = record.info.id.clone();
-            if record.destroying {
+            if record.destroying || is_export_snapshot(&record) {
                 if let Err(err) = self.destroy(record.clone()) {
                     warn!(volume = %id, error = %err, "a volume's destruction could not be finished");
                     self.insert_entry(record, Some(format!("its destruction could not be finished: {err}")));

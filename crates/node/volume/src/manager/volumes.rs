@@ -79,14 +79,20 @@ impl VolumeManager {
 
     /// Creates a read-only copy of a volume as it is now.
     pub async fn snapshot(&self, id: &str) -> Result<VolumeInfo, VolumeError> {
+        self.snapshot_with_prefix(id, "").await
+    }
+
+    /// The prefix begins the snapshot's name in its provider.
+    pub(super) async fn snapshot_with_prefix(&self, id: &str, prefix: &'static str) -> Result<VolumeInfo, VolumeError> {
         let id = id.to_owned();
         self.run_operation(move |inner| {
             let _lock = inner.lock_exclusive(&id, "a snapshot is being made")?;
             let entry = inner.usable(&id)?;
             let provider = inner.provider(&entry.record.provider)?;
-            let name = uuid::Uuid::new_v4().to_string();
+            let snapshot_id = uuid::Uuid::new_v4().to_string();
+            let name = format!("{prefix}{snapshot_id}");
             let meta = snapshot_meta(&entry.record.info);
-            let info = VolumeInfo { id: name.clone(), kind: VolumeType::Data, meta, created_at: now() };
+            let info = VolumeInfo { id: snapshot_id, kind: VolumeType::Data, meta, created_at: now() };
             let of = SnapshotOf { volume: id, name };
             provider.snapshot(&info, &of)?;
             inner.register(VolumeRecord::new(info.clone(), &entry.record.provider, Some(of)))?;

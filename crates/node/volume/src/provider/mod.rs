@@ -53,6 +53,8 @@ pub enum ProviderError {
     Pool { path: PathBuf, reason: String },
     #[error("this host's volumes are in the pool {pool}, which cannot be imported: check its disks: {reason}")]
     PoolMissing { pool: String, reason: String },
+    #[error("this host's volumes are locked: restore the key's file, or run `zfs load-key {dataset}`: {reason}")]
+    Locked { dataset: String, reason: String },
     #[error("{action} {}: {reason}", path.display())]
     Path { action: &'static str, path: PathBuf, reason: String },
 }
@@ -92,6 +94,14 @@ pub(crate) trait Provider: Send + Sync + fmt::Debug {
     fn create(&self, info: &VolumeInfo) -> Result<(), VolumeError>;
     /// Changes the size limit, which `record` already has in its metadata.
     fn resize(&self, record: &VolumeRecord, size_bytes: u64) -> Result<(), VolumeError>;
+    /// Prepares a new volume for the files of a backup.
+    fn begin_import(&self, _record: &VolumeRecord) -> Result<(), VolumeError> {
+        Ok(())
+    }
+    /// Undoes [`Self::begin_import`] once all files are written.
+    fn finish_import(&self, _record: &VolumeRecord) -> Result<(), VolumeError> {
+        Ok(())
+    }
 
     /// Removes a volume or snapshot. Succeeds if it does not exist.
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError>;

@@ -38,6 +38,10 @@ impl Volume {
     pub(crate) async fn empty() -> Self {
         let dir = Dir::new();
         let manager = dir.manager(&MemoryStore::new()).await;
+        Self::empty_in(manager, dir).await
+    }
+
+    pub(crate) async fn empty_in(manager: VolumeManager, dir: Dir) -> Self {
         manager.create(VolumeInfo { id: "v".into(), ..VolumeInfo::default() }, "default").await.unwrap();
         Self { path: manager.mount_path("v").unwrap(), manager, dir }
     }

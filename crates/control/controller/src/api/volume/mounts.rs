@@ -8,6 +8,7 @@ use flynn_core::auth::{Authorized, Permission};
 use flynn_core::hosts::{self, host_error};
 use flynn_core::{ApiState, volumes};
 use flynn_endpoints::{Endpoints, Input};
+use flynn_http::ClientError;
 use flynn_store as store;
 use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::access::Action;
@@ -56,6 +57,10 @@ async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mou
         return Err(invalid("job_type", "is an omni type, whose volumes are a part of its release"));
     }
 
+    let mounts = store::volume_mount::of_apps(&mut sql, &[app.uuid()?]).await?;
+    let earlier =
+        mounts.into_iter().map(|(_, it)| it).find(|it| it.job_type == mount.job_type && it.path == mount.path);
+
     // The size is stored even if a volume cannot take it, because restoring a snapshot is the way to such a size.
     store::volume_mount::upsert(&mut sql, app.uuid()?, &mount).await?;
     drop(sql);
@@ -67,12 +72,23 @@ async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mou
         {
             continue;
         }
-        host.resize_volume(&volume.id, mount.size_bytes).await.map_err(|err| {
-            ApiError::conflict(format!(
-                "{err}. Only new volumes get this size: take a snapshot of {}, and restore it",
-                volume.id
-            ))
-        })?;
+        match host.resize_volume(&volume.id, mount.size_bytes).await {
+            Ok(()) => {}
+            // The files do not fit, so a copy of them would not fit either.
+            Err(err @ ClientError::Status { status: 400, .. }) => {
+                let mut sql = api.sql().await?;
+                match &earlier {
+                    Some(earlier) => store::volume_mount::upsert(&mut sql, app.uuid()?, earlier).await?,
+                    None => store::volume_mount::delete(&mut sql, app.uuid()?, &mount.job_type, &mount.path).await?,
+                }
+                return Err(host_error(err));
+            }
+            Err(err) => {
+                let advice =
+                    format!("Only new volumes get this size: take a snapshot of {}, and restore it", volume.id);
+                return Err(ApiError::conflict(format!("{err}. {advice}")).into());
+            }
+        }
     }
     Ok(())
 }

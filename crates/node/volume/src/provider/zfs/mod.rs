@@ -3,6 +3,12 @@
 //! `<pool>/data/<id>` are the volumes, mounted at `zfs/mnt/data/<id>`. Layers and scratch space are files, so `<pool>`
 //! also has `layers` and `scratch`, mounted over the manager's directories of these names: everything large is stored
 //! in the pool. Each dataset and snapshot carries its record in the user property `flynn:record`.
+//!
+//! All datasets inherit the pool's encryption. Streams are not raw, so each host has a key of its own, or none.
+
+mod keys;
+mod quota;
+mod receive;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -91,7 +97,12 @@ impl ZfsProvider {
         if !marker.exists() {
             mount::write_atomically(&marker, this.pool.as_bytes()).map_err(ProviderError::path("write", &marker))?;
         }
-        this.ensure_dataset("data", &["-o", "mountpoint=none"])?;
+        keys::load(&this.pool)?;
+
+        // ZFS refuses ACLs by default, but a backup from other storage may have them.
+        this.ensure_dataset("data", &["-o", "mountpoint=none", "-o", "acltype=posix"])?;
+        this.discard_interrupted_receives()?;
+
         for (name, options) in
             [("layers", &["-o", "atime=off"][..]), ("scratch", &["-o", "sync=disabled", "-o", "atime=off"])]
         {
@@ -202,20 +213,21 @@ impl ZfsProvider {
     }
 }
 
-/// Feeds a stream to `zfs recv`.
-fn receive_stream(name: &str, input: &mut dyn Read) -> Result<(), VolumeError> {
-    let mut process = Subprocess::start("zfs", &["recv", "-F", name], Stdio::piped(), Stdio::null())?;
-    let mut stdin = process.child.stdin.take();
-    let copied = stdin.as_mut().map_or(Ok(0), |stdin| copy(input, stdin));
-    if copied.as_ref().is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
-        // Kill `zfs`, so that it cannot mistake the broken stream for a complete one.
-        let _ = process.child.kill();
-    }
-    drop(stdin);
-    let result = process.wait();
-    match (copied, result) {
-        (Err(err), _) if err.kind() != io::ErrorKind::BrokenPipe => Err(VolumeError::io("receive", name)(err)),
-        (_, result) => result,
+/// Succeeds if the dataset does not exist. `id` names its volume in errors.
+fn destroy_dataset(name: &str, id: &str) -> Result<(), VolumeError> {
+    let mut attempt = 1;
+    loop {
+        let Err(err) = run("zfs", ["destroy", "-f", name]) else { return Ok(()) };
+
+        match class_of(&err) {
+            ErrorClass::Missing => return Ok(()),
+            ErrorClass::Busy if attempt < BUSY_ATTEMPTS => std::thread::sleep(BUSY_RETRY_DELAY),
+            ErrorClass::Busy => {
+                return Err(VolumeError::Busy { id: id.to_owned(), operation: "its files are in use".to_owned() });
+            }
+            ErrorClass::Exists | ErrorClass::Other => return Err(err),
+        }
+        attempt += 1;
     }
 }
 
@@ -252,8 +264,18 @@ impl Provider for ZfsProvider {
     }
 
     fn resize(&self, record: &VolumeRecord, size_bytes: u64) -> Result<(), VolumeError> {
-        run("zfs", ["set", &format!("refquota={size_bytes}"), &self.name(record)])?;
+        quota::resize(&self.name(record), &record.info.id, size_bytes)?;
         self.set_record(record)
+    }
+
+    fn begin_import(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
+        let Some(limit) = super::size_limit(&record.info) else { return Ok(()) };
+        quota::set(&self.name(record), quota::largest_copy(limit))
+    }
+
+    fn finish_import(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
+        let Some(limit) = super::size_limit(&record.info) else { return Ok(()) };
+        quota::limit_copy(&self.name(record), &record.info.id, limit)
     }
 
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
@@ -261,26 +283,7 @@ impl Provider for ZfsProvider {
         if record.snapshot.is_some() {
             mount::release(&path).map_err(ProviderError::path("unmount", &path))?;
         }
-        let name = self.name(record);
-        let mut attempt = 1;
-        loop {
-            match run("zfs", ["destroy", "-f", &name]) {
-                Ok(_) => break,
-                Err(err) => match class_of(&err) {
-                    ErrorClass::Missing => break,
-                    ErrorClass::Busy if attempt < BUSY_ATTEMPTS => {
-                        attempt += 1;
-                        std::thread::sleep(BUSY_RETRY_DELAY);
-                    }
-                    ErrorClass::Busy => {
-                        let id = record.info.id.clone();
-                        let operation = "its files are in use".to_owned();
-                        return Err(VolumeError::Busy { id, operation });
-                    }
-                    _ => return Err(err),
-                },
-            }
-        }
+        destroy_dataset(&self.name(record), &record.info.id)?;
         let _ = fs::remove_dir(&path); // an empty mount point does no harm
         Ok(())
     }
@@ -322,13 +325,12 @@ impl Provider for ZfsProvider {
         input: &mut dyn Read,
     ) -> Result<ReceivedSnapshot, VolumeError> {
         let name = self.volume(&volume.info.id);
-        // A file system that stays mounted during a receive may return EIO for cached inodes. If it is in use, the
-        // unmount fails and it stays mounted.
-        let _ = run("zfs", ["unmount", &name]);
-        let received = receive_stream(&name, input);
-        let mounted = self.mount(&name);
-        received?;
-        mounted?;
+        if snapshots.is_empty() {
+            self.receive_full(volume, input)?;
+        } else {
+            self.receive_incremental(volume, input)?;
+        }
+
         // The snapshot's name is not known in advance, so look for the new one.
         let listing =
             run("zfs", ["list", "-H", "-p", "-t", "snapshot", "-d", "1", "-o", "name", "-s", "createtxg", &name])?;
