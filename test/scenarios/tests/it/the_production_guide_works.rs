@@ -14,7 +14,7 @@ use crate::users_push_code::{Repository, assert_contains};
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 /// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`,
 /// downloads in `servers_are_installed`.
-const TRIED_ELSEWHERE: [&str; 3] = ["sudo zpool", "flynn-host daemon", "flynn-host download"];
+const TRIED_ELSEWHERE: [&str; 4] = ["sudo zpool", "sudo sh", "flynn-host daemon", "flynn-host download"];
 /// Ports of the object stores on the first host; the firewall opens them between hosts.
 const STORE_PORTS: [u16; 3] = [3497, 3498, 3499];
 /// Health endpoints, requested from another host without a key.
