@@ -85,6 +85,20 @@ impl Target {
         };
         result.map_err(|err| Failure::new(format!("{name}: {err}")))
     }
+
+    /// Like [`Self::commit`], but a file gets a suffix, and leaves the destination as it is. Returns where the data is.
+    pub(crate) fn commit_beside(self, suffix: &str) -> Result<String, Failure> {
+        let (partial, mut path) = match self {
+            Self::Stdout => return Ok("standard output".to_owned()),
+            Self::Device(_, name) => return Ok(name),
+            Self::File { partial, path } => (partial, path),
+        };
+
+        path.as_mut_os_string().push(suffix);
+        let moved = partial.as_file().sync_all().and_then(|()| std::fs::rename(partial.temporary_path(), &path));
+        moved.map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
+        Ok(path.display().to_string())
+    }
 }
 
 fn directory(path: &Path) -> &Path {

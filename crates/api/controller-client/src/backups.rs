@@ -57,6 +57,13 @@ impl Client {
         optional(http.open(&with_query("/backup-archive", &options), &HeaderMap::new()).await)
     }
 
+    /// Like [`Client::new_archive`], but the backup goes on without a database or volume that cannot be read. Its contents say so.
+    pub async fn new_archive_of_readable_items(&self, options: BackupOptions) -> Result<Option<Download>, ClientError> {
+        let http = self.http.clone().with_stall_limit(COPY_TIMEOUT);
+        let path = format!("{}&skip_unreadable=true", with_query("/backup-archive", &options));
+        optional(http.open(&path, &HeaderMap::new()).await)
+    }
+
     /// Streams a stored backup, decrypted.
     pub async fn stored_archive(&self, id: &str) -> Result<Download, ClientError> {
         self.http.open(&format!("/backups/{}/archive", path_segment(id)), &HeaderMap::new()).await

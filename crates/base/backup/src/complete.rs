@@ -21,6 +21,10 @@ pub const CONTENTS: &str = "contents.json";
 pub const ITEMS: &str = "items.json";
 /// With this variable, our `pg_dumpall` leaves the databases in instances to their own members.
 pub const WITHOUT_INSTANCES: &str = "BACKUP_WITHOUT_INSTANCES";
+/// If the data of a member breaks off, a member with this suffix follows it, and has the reason. Readers ignore both.
+pub const FAILED_SUFFIX: &str = ".failed";
+/// Stands between the item and the reason in a line of [`Contents::left_out`].
+const UNREADABLE: &str = ", which cannot be read: ";
 
 /// A database or a volume that belongs to a stored backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +42,17 @@ pub struct ListedItem {
 pub fn data_members(contents: &Contents) -> impl Iterator<Item = String> {
     let databases = contents.databases.iter().filter_map(SavedDatabase::member);
     databases.chain(contents.volumes.iter().map(SavedVolume::member))
+}
+
+/// Records that a backup goes on without a database or volume.
+pub fn leave_out_unreadable(contents: &mut Contents, description: &str, reason: &str) {
+    contents.is_incomplete = true;
+    contents.left_out.push(format!("{description}{UNREADABLE}{reason}"));
+}
+
+/// Returns the description and the reason of each item of [`leave_out_unreadable`].
+pub fn unreadable_items(contents: &Contents) -> impl Iterator<Item = (&str, &str)> {
+    contents.left_out.iter().filter_map(|text| text.split_once(UNREADABLE))
 }
 
 /// Reads a backup to its end. Fails unless it has all its members as they were written.
@@ -58,7 +73,7 @@ pub fn verify(input: impl Read, mut note: impl FnMut(&str)) -> io::Result<Conten
     Ok(contents)
 }
 
-/// Fails unless `members` are exactly those of the contents.
+/// Fails unless `members` are exactly those of the contents, apart from those that have failed.
 pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Result<()> {
     let mut expected = BTreeSet::from([APPS, PLATFORM, CONTENTS].map(str::to_owned));
     expected.extend(data_members(contents));
@@ -66,7 +81,9 @@ pub fn check_members(contents: &Contents, members: &BTreeSet<String>) -> io::Res
     if let Some(name) = expected.difference(members).next() {
         return Err(io::Error::other(format!("the backup lacks {name}")));
     }
-    match members.difference(&expected).next() {
+
+    let has_failed = |name: &str| name.ends_with(FAILED_SUFFIX) || members.contains(&format!("{name}{FAILED_SUFFIX}"));
+    match members.difference(&expected).find(|name| !has_failed(name)) {
         Some(name) if name == ITEMS => Err(io::Error::other(
             "this file has only the platform: get the whole backup with `flynn backup download`, \
              or bootstrap from the URL of its destination",

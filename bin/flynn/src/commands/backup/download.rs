@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flynn_archive::Recipients;
 use flynn_backup::complete;
 use flynn_http_client::Download;
+use flynn_types::backup::Contents;
 use futures_util::TryStreamExt as _;
 use tokio::runtime::Handle;
 
@@ -39,7 +40,7 @@ pub(in crate::commands) async fn save(
     target: &Target,
     recipients: Option<Recipients>,
     quiet: bool,
-) -> Result<(), Failure> {
+) -> Result<Contents, Failure> {
     let (runtime, mut file) = (Handle::current(), target.writer(quiet)?);
     let copy = |output: &mut dyn Write| {
         complete::verify(Tee { runtime, archive, unread: Bytes::new(), output }, |note| {
@@ -59,6 +60,7 @@ pub(in crate::commands) async fn save(
         };
         file.flush().map(|()| contents)
     });
-    super::print_left_out(&saving.await??.left_out);
-    Ok(())
+    let contents = saving.await??;
+    super::print_left_out(&contents.left_out);
+    Ok(contents)
 }

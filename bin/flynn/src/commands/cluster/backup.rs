@@ -7,6 +7,7 @@ use std::io::{self, Seek as _, Write};
 use chrono::Utc;
 use flynn_archive::{Archive, MemberChecksum, Recipients, Writer};
 use flynn_backup::cluster::{self as backup, DUMPS, Dump};
+use flynn_backup::complete;
 use flynn_controller_client::{Client, ClientError};
 use flynn_types::backup::BackupOptions;
 use flynn_types::controller::ExpandedFormation;
@@ -26,8 +27,15 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let quiet = arguments.has("--quiet");
     output::message("Creating cluster backup...");
     let options = BackupOptions { without_volumes: arguments.has("--no-volumes") };
-    if let Some(archive) = controller.new_archive(options).await? {
-        download::save(archive, &target, recipients, quiet).await?;
+    if let Some(archive) = controller.new_archive_of_readable_items(options).await? {
+        let contents = download::save(archive, &target, recipients, quiet).await?;
+        if let Some((description, reason)) = complete::unreadable_items(&contents).next() {
+            // The file from the last run may have the only copy of that item.
+            let place = target.commit_beside(".incomplete")?;
+            return Err(Failure::new(format!(
+                "cannot back up {description}: {reason}\nThe rest of the backup was written to {place}."
+            )));
+        }
     } else if let Some(recipients) = recipients {
         // It cannot be read back without a private key.
         let mut encrypted = recipients.encrypt(target.writer(true)?)?;

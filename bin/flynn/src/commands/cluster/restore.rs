@@ -137,10 +137,12 @@ fn upload(backup: &BackupFile) -> Result<Member, BackupError> {
     if backup.contents.is_some() { Ok(backup.archive.whole()) } else { backup.platform_dump() }
 }
 
-/// Reports that the backup is complete and how to bootstrap a cluster from it.
+/// Reports whether the backup is complete, and how to bootstrap a cluster from it.
 fn print_summary(backup: &BackupFile, path: Option<&str>, is_encrypted: bool) -> Result<(), Failure> {
     let domain = controller_env(backup)?.get("DEFAULT_ROUTE_DOMAIN").map_or("", String::as_str);
-    output::message(&format!("This is a complete backup of the cluster {domain}."));
+    let is_incomplete = backup.contents.as_ref().is_some_and(|contents| contents.is_incomplete);
+    let kind = if is_incomplete { "an incomplete" } else { "a complete" };
+    output::message(&format!("This is {kind} backup of the cluster {domain}."));
     crate::commands::backup::print_left_out(backup.contents.as_ref().map_or(&[], |contents| &contents.left_out));
 
     let path = path.unwrap_or("FILE");

@@ -42,6 +42,8 @@ fn an_app_uses_every_engine_and_gets_its_data_back() {
         &["valkey-8", "mariadb-11", "of 70"],
     );
 
+    assert_contains(&shop.run("flynn mysql console --resource mysql -- -e 'SELECT * FROM fish'"), &["ray"]);
+    assert_eq!(shop.run("flynn redis redis-cli --resource redis GET fish"), "eel\n");
     assert_contains(&shop.run("flynn resource limit mysql connections=30"), &["of 30"]);
 
     assert_contains(&shop.refused("flynn resource add mongodb"), &["--with mongodb"]);
@@ -119,6 +121,7 @@ fn dumps_are_restored(shop: &Repository<'_>) {
         "for engine in pg redis mysql; do flynn $engine dump -q -f $engine.dump; done; flynn export -q -f shop.tar",
     );
     lose_fish(shop);
+    shop.run("xz pg.dump; mv pg.dump.xz pg.dump");
     shop.run("for engine in pg redis mysql; do flynn $engine restore -q -f $engine.dump; done; flynn import -q -n twin -f shop.tar");
 
     for app in ["shop", "twin"] {
@@ -167,6 +170,6 @@ fn a_backup_that_would_miss_a_database_fails(platform: &Platform, shell: &Reposi
     wait_for_output(shell, "flynn -a flynn-mariadb-11 ps -q", "");
 
     assert_contains(&shell.refused("flynn cluster backup -q --file part.tar"), &["flynn-mariadb-11"]);
-    assert!(!shell.dir().join("part.tar").exists());
+    assert!(!shell.dir().join("part.tar").exists() && shell.dir().join("part.tar.incomplete").exists());
     assert_contains(&shell.attempt("flynn-host status").1, &["flynn-mariadb-11 takes no writes"]);
 }
