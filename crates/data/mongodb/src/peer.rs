@@ -44,9 +44,6 @@ pub async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), RunError> {
     host::check_processor()?;
-    if !settings.skip_kernel_check {
-        host::check_kernel(&rustix::system::uname().release().to_string_lossy())?;
-    }
 
     let driver = join(settings, &membership).await?;
     let accounts = Arc::new(Accounts::new(driver.server.clone()));

@@ -14,6 +14,9 @@ use crate::{Connection, Settings};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(15);
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+/// The allocator's per-processor caches crash on Linux 6.19 to 7.0.13. They stay off while glibc owns the restartable
+/// sequences that they need. The server warns of that in its log, and advises the value 0.
+const WITHOUT_PER_CPU_CACHES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.pthread.rseq=1");
 
 pub(crate) struct Server {
     pub(crate) settings: Settings,
@@ -43,6 +46,7 @@ impl Server {
         User::SERVER.write(&settings.key_file(), &settings.member_key())?;
 
         let mut command = User::SERVER.command("mongod");
+        command.envs([WITHOUT_PER_CPU_CACHES]);
         self.process.spawn(command.args(settings.server_options())).map_err(MongoError::Spawn)?;
         while self.process.is_starting() && self.connect().await.is_err() {
             tokio::time::sleep(POLL_INTERVAL).await;

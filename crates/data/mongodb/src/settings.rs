@@ -33,7 +33,6 @@ pub struct Settings {
     /// The size limit of a database that has none of its own, or 0.
     pub(crate) default_size_bytes: u64,
     pub(crate) disk_reserve_bytes: Option<u64>,
-    pub(crate) skip_kernel_check: bool,
 }
 
 impl Settings {
@@ -51,7 +50,6 @@ impl Settings {
             oplog_bytes: variables.size("OPLOG_SIZE")?.filter(|bytes| *bytes > 0).unwrap_or(DEFAULT_OPLOG_BYTES),
             default_size_bytes: variables.size("APP_SIZE")?.unwrap_or(0),
             disk_reserve_bytes: variables.size("DISK_RESERVE")?,
-            skip_kernel_check: vars("SKIP_KERNEL_CHECK").as_deref() == Some("true"),
         })
     }
 

@@ -35,6 +35,16 @@ async fn a_tenant_has_rights_only_in_its_database() {
 }
 
 #[tokio::test]
+async fn the_server_does_without_the_caches_that_crash_on_the_kernels_of_ubuntu() {
+    let cluster = Cluster::of_one(&[("GLIBC_TUNABLES", "glibc.pthread.rseq=0")]).await;
+
+    let status = admin(&cluster, 1).await.run("admin", doc! { "serverStatus": 1, "tcmalloc": 1 }).await.unwrap();
+
+    let allocator = status.get_document("tcmalloc").unwrap();
+    assert!(!allocator.get_bool("usingPerCPUCaches").unwrap(), "{allocator}");
+}
+
+#[tokio::test]
 async fn only_a_new_password_or_a_removal_locks_connections_out() {
     let cluster = Cluster::of_one(&[]).await;
     let mut app = App::of(&cluster, 1).await;
@@ -79,6 +89,9 @@ async fn a_dump_loads_into_a_tenant_with_other_names() {
 
     let fill = r#"
         db.fs.files.insertMany([{ n: 1, price: Decimal128("1.10") }, { n: 2 }]);
+        db.fs.files.insertOne({ n: 3, long: Long("9007199254740993"), whole: Double(1), zero: -0, nan: NaN, none: null,
+            text: "a\0🐬", bytes: BinData(128, "AP8="), id: UUID(), day: new Date(-1), stamp: Timestamp({ t: 1, i: 2 }),
+            pattern: /a/im, code: Code("f"), bounds: [MinKey(), MaxKey()], nested: { b: true, a: [[]] } });
         db.fs.files.createIndex({ n: 1 }, { unique: true });
         db.runCommand({ collMod: "fs.files", validator: { price: { $exists: true } } });
         db.createView("first", "fs.files", [{ $match: { n: 1 } }]);
@@ -91,7 +104,7 @@ async fn a_dump_loads_into_a_tenant_with_other_names() {
     cluster.tenants("PUT", "bob/blog/dump", "-T dump").await.unwrap();
 
     let describe = "EJSON.stringify([db.getCollectionNames().sort(), db.fs.files.getIndexes(), db.weather.getIndexes(),
-        db.fs.files.find().toArray(), db.first.find().toArray(), db.weather.find().toArray()])";
+        db.fs.files.find().toArray(), db.first.find().toArray(), db.weather.find().toArray()], null, 0, { relaxed: false })";
     assert_eq!(console(&cluster, "bob", "blog", describe).await, console(&cluster, "ann", "shop", describe).await);
 
     cluster.shell("head -c -30 dump >cut; echo nonsense >text; : >nothing").await.unwrap();
