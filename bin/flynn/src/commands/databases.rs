@@ -27,8 +27,8 @@ Use the PostgreSQL database of an app
 
 `psql` takes its own options after `--`. `dump` writes the database to standard output or a
 file: SQL if the file's name ends in .sql, else PostgreSQL's custom format. `restore` reads every
-format of pg_dump, also packed with gzip, bzip2, zip or tar. It replaces the tables of the dump,
-and other tables stay. When something fails, nothing is changed.
+format of pg_dump, also packed with gzip, bzip2, xz, zstd, zip or tar. It replaces the tables of the
+dump, and other tables stay. When something fails, nothing is changed.
 
 `info` shows the database's size, connections and limits. `limit` changes the limits `connections`,
 `size` and `temp_files`, each to a value such as 200 or 20GB, to `none`, or to `default`.
@@ -43,41 +43,44 @@ Options:
   --json                 as JSON
 ";
 
-pub(super) const MYSQL: &str = "usage: flynn mysql console [--] [<argument>...]
-       flynn mysql dump [-q] [-f <file>]
-       flynn mysql restore [-q] [--replace] [-f <file>]
+pub(super) const MYSQL: &str = "usage: flynn mysql console [--resource <name>] [--] [<argument>...]
+       flynn mysql dump [--resource <name>] [-q] [-f <file>]
+       flynn mysql restore [--resource <name>] [-q] [--replace] [-f <file>]
 
 Use the MySQL database of an app
 
-`restore` reads SQL, also packed with gzip, bzip2, zip or tar, and replaces the tables of the dump.
-It refuses a damaged file, and brings the previous data back when a statement fails.
+`restore` reads SQL, also packed with gzip, bzip2, xz, zstd, zip or tar, and replaces the tables of
+the dump. It refuses a damaged file, and brings the previous data back when a statement fails.
 
 Options:
   -f, --file=<file>  instead of standard output or input
   -q, --quiet        without progress
+  --resource=<name>  this database instead of the main one; see `flynn resource`
   --replace          also drop the tables, views and routines that the dump lacks
 ";
 
-pub(super) const MONGODB: &str = "usage: flynn mongodb mongo [--] [<argument>...]
-       flynn mongodb dump [-q] [-f <file>]
-       flynn mongodb restore [-q] [-f <file>]
+pub(super) const MONGODB: &str = "usage: flynn mongodb mongo [--resource <name>] [--] [<argument>...]
+       flynn mongodb dump [--resource <name>] [-q] [-f <file>]
+       flynn mongodb restore [--resource <name>] [-q] [-f <file>]
 
 Use the MongoDB database of an app
 
 Options:
   -f, --file=<file>  instead of standard output or input
   -q, --quiet        without progress
+  --resource=<name>  this database instead of the main one; see `flynn resource`
 ";
 
-pub(super) const REDIS: &str = "usage: flynn redis redis-cli [--] [<argument>...]
-       flynn redis dump [-q] [-f <file>]
-       flynn redis restore [-q] [-f <file>]
+pub(super) const REDIS: &str = "usage: flynn redis redis-cli [--resource <name>] [--] [<argument>...]
+       flynn redis dump [--resource <name>] [-q] [-f <file>]
+       flynn redis restore [--resource <name>] [-q] [-f <file>]
 
 Use the Redis server of an app
 
 Options:
   -f, --file=<file>  instead of standard output or input
   -q, --quiet        without progress
+  --resource=<name>  this database instead of the main one; see `flynn resource`
 ";
 
 /// Makes database consoles page their output.
@@ -110,6 +113,23 @@ struct Database<'a> {
 }
 
 impl<'a> Database<'a> {
+    /// Finds the database that `--resource` names, or else the app's main one.
+    async fn choose(
+        context: &'a Context,
+        arguments: &Arguments,
+        variable: &str,
+        kind: &str,
+        tool_env: &[&str],
+    ) -> Result<Self, Failure> {
+        let Some(reference) = arguments.value("--resource") else {
+            return Self::find(context, variable, kind, tool_env).await;
+        };
+
+        let (app, controller) = (context.app()?, context.controller().await?);
+        let env = super::resource::find(&controller, app, reference).await?.resource.env;
+        Self::of(controller, app, env, variable, kind, tool_env).await
+    }
+
     /// Finds the database that the environment names in `variable`.
     async fn find(context: &'a Context, variable: &str, kind: &str, tool_env: &[&str]) -> Result<Self, Failure> {
         let app = context.app()?;
@@ -199,9 +219,10 @@ impl<'a> Database<'a> {
     }
 
     /// Runs a restore that cannot be rolled back by the server, so killing its job would leave a part of the data.
-    async fn restore_gracefully(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
+    async fn restore_gracefully(&self, provider: &str, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
         let input = files::source(arguments.value("--file"), arguments.has("--quiet"))?;
-        graceful_restore::run(&self.controller, self.app, job, input).await
+        let resource = arguments.value("--resource").unwrap_or(provider);
+        graceful_restore::run(&self.controller, self.app, resource, job, input).await
     }
 
     async fn restore(&self, job: NewJob, arguments: &Arguments) -> Result<(), Failure> {
@@ -231,7 +252,7 @@ pub(super) async fn postgres(context: &Context, arguments: &Arguments) -> Result
 }
 
 pub(super) async fn mysql(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let database = Database::find(context, "FLYNN_MYSQL", "mysql", &MYSQL_ENV_NAMES).await?;
+    let database = Database::choose(context, arguments, "FLYNN_MYSQL", "mysql", &MYSQL_ENV_NAMES).await?;
     let user = database.value("MYSQL_USER")?;
     let name = database.value("MYSQL_DATABASE")?;
     match arguments.command()[..] {
@@ -242,14 +263,14 @@ pub(super) async fn mysql(context: &Context, arguments: &Arguments) -> Result<()
             } else {
                 database.mysql_tool("restore-flynn-mysql", PLAIN_MYSQL_LOAD)
             };
-            database.restore_gracefully(with_scratch_volume(job), arguments).await
+            database.restore_gracefully("mysql", with_scratch_volume(job), arguments).await
         }
         _ => database.console(with_arguments(&["mysql", "-u", user, "-D", name], arguments)).await,
     }
 }
 
 pub(super) async fn mongodb(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let database = Database::find(context, "FLYNN_MONGO", "mongodb", &MONGO_ENV_NAMES).await?;
+    let database = Database::choose(context, arguments, "FLYNN_MONGO", "mongodb", &MONGO_ENV_NAMES).await?;
     match arguments.command()[..] {
         ["dump"] => database.dump(database.mongo_tool("/bin/dump-flynn-mongodb"), arguments).await,
         ["restore"] => {
@@ -267,10 +288,10 @@ pub(super) async fn mongodb(context: &Context, arguments: &Arguments) -> Result<
 }
 
 pub(super) async fn redis(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let database = Database::find(context, "FLYNN_REDIS", "redis", &[]).await?;
+    let database = Database::choose(context, arguments, "FLYNN_REDIS", "redis", &[]).await?;
     match arguments.command()[..] {
         ["dump"] => database.dump(database.job(database.redis_command("/bin/dump-flynn-redis")?), arguments).await,
-        ["restore"] => database.restore_gracefully(database.redis_restore()?, arguments).await,
+        ["restore"] => database.restore_gracefully("redis", database.redis_restore()?, arguments).await,
         _ => {
             let command = database.redis_command("redis-cli")?;
             database.console(with_arguments(&command.each_ref().map(String::as_str), arguments)).await

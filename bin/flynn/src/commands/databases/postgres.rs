@@ -88,12 +88,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 }
 
 async fn find<'a>(context: &'a Context, arguments: &Arguments) -> Result<Database<'a>, Failure> {
-    let Some(reference) = arguments.value("--resource") else {
-        return Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await;
-    };
-    let (app, controller) = (context.app()?, context.controller().await?);
-    let env = crate::commands::resource::find(&controller, app, reference).await?.resource.env;
-    Database::of(controller, app, env, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await
+    Database::choose(context, arguments, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await
 }
 
 /// A job that runs a script with a volume of its own.

@@ -187,6 +187,20 @@ restore_archive_in_steps() {
   return $status
 }
 
+# Heroku and Supabase keep extensions in a schema of their own, which is in the search path there. A dump lacks that setting.
+# Without it, the app does not find their functions, and a column of citext silently compares as text.
+extend_search_path() {
+  local schemas
+  schemas=$(query "SELECT string_agg(DISTINCT nspname, ', ') FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
+    WHERE nspname IN ('heroku_ext', 'extensions') AND nspname <> ALL (current_schemas(false))")
+  if [ -z "$schemas" ]; then return; fi
+
+  psql -X --quiet --set=ON_ERROR_STOP=1 <<END
+SELECT format('ALTER DATABASE %I SET search_path = %s, $schemas', current_database(), current_setting('search_path')) \gexec
+END
+  echo "Added $schemas to the database's search_path, because it holds extensions. Restart the app to give it that setting." >&2
+}
+
 cat >dump
 : >objects
 : >errors
@@ -196,3 +210,6 @@ if [ ! -d dump ]; then decode; fi
 (trap - EXIT && watch_locks) >/dev/null &
 watcher=$!
 if is_archive; then restore_archive; else restore_sql; fi
+outcome="The dump was restored, but the search_path may lack the schemas of its extensions."
+# The copy from a cluster's own backup comes with its settings, and must stay exact.
+if [ -z "${SAVED_DATABASE:-}" ]; then extend_search_path; fi

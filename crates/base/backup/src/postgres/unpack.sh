@@ -15,6 +15,9 @@ is_archive() { [ -d dump ] || is_tar_format || [ "$(bytes_at 0 5)" = 5047444d50 
 # Returns whether a line at the beginning of the dump matches.
 begins_with() { LC_ALL=C grep -qaE -e "$1" <(head -c 2000 dump); }
 
+# The copy in a cluster's backup has a line of JSON before the archive.
+is_stored_copy() { [ "$(bytes_at "$(head -n 1 dump | wc -c)" 5)" = 5047444d50 ]; }
+
 # Replaces the dump with the output of a command that reads the dump.
 filter() { "$@" <dump >filtered && mv filtered dump; }
 
@@ -87,6 +90,7 @@ unpack() {
       28b52ffd* | 502a4d18*) decompress zstd ;;
       04224d18*) decompress lz4 ;;
       504b0304*) extract zip ;;
+      7b22*) if is_stored_copy; then filter tail -n +2; else return 0; fi ;;
       377abcaf271c) refuse "the dump is packed with 7-Zip" "Unpack it on your computer, and restore the result." ;;
       526172211a07) refuse "the dump is packed with RAR" "Unpack it on your computer, and restore the result." ;;
       *) if is_tar && ! is_tar_format; then extract tar; else return 0; fi ;;

@@ -32,6 +32,8 @@ async fn dumps_of_other_tools_and_systems_are_restored_beside_other_tables() {
         "cat mysql.sql",
         "gzip <php.sql",
         "tar -cz php.sql",
+        "xz <php.sql",
+        "tar -c mysql.sql | zstd",
         r"printf '\xef\xbb\xbf'; sed 's/$/\r/' php.sql",
         r"sed 's/$/\r/' mysql.sql | iconv -f UTF-8 -t UTF-16",
     ] {
@@ -71,6 +73,8 @@ async fn a_file_that_is_no_whole_dump_is_refused_with_the_reason() {
         ("sed '/^INSERT/,$d' php.sql", "cut off"),
         ("echo 'DROP TABLE nets; INSERT INTO nets VALUES (1'", "cut off"),
         ("gzip <whole.sql | head -c -9", "damaged"),
+        ("xz <whole.sql | head -c -9", "damaged"),
+        ("zstd <whole.sql | head -c -9", "damaged"),
         (r"sed 's/^(2)/\x00\x00\x00/' whole.sql", "damaged"),
         (r#"echo -n "INSERT INTO nets VALUES ('"; head -c 70000000 /dev/zero | tr '\0' a"#, "larger than"),
         ("true", "empty"),
@@ -186,10 +190,12 @@ async fn a_killed_restore_is_known_as_unfinished_until_it_is_repeated() {
         tool("mariadb", APP)
     );
     let output = cluster.shell(&script).await.unwrap();
-    assert!(output.contains("flynn-restore: changing") && !output.contains("settled"), "{output}");
+    assert!(!output.contains("settled"), "{output}");
+    let since = output.lines().find_map(|line| line.strip_prefix("flynn-restore: changing since ")).expect(&output);
 
     let message = restore(&cluster, "", "echo 'SELECT * FROM missing;'").await.unwrap_err();
     assert!(message.contains("still as incomplete as an earlier restore has left it"), "{message}");
+    assert!(message.contains(&format!("add --at {since} to get the data from before")), "{message}");
     assert!(content(&cluster).await.contains("\n-- A restore of this database has not finished"));
 
     restore(&cluster, "", "cat whole.sql").await.unwrap();

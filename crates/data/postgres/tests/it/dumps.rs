@@ -127,6 +127,33 @@ async fn a_partitioned_table_is_restored_over_itself() {
 }
 
 #[tokio::test]
+async fn an_app_from_heroku_still_finds_its_users_whatever_the_case_of_their_address() {
+    let app = App::new().await;
+    app.sql(
+        "CREATE SCHEMA heroku_ext; CREATE EXTENSION citext SCHEMA heroku_ext;
+         CREATE TABLE users (address heroku_ext.citext); INSERT INTO users VALUES ('Cod@example.com')",
+    )
+    .await;
+    app.run("pg_dump -Fc -f heroku.dump").await;
+
+    for _ in 0..2 {
+        app.restore("heroku.dump", Mode::Default).await;
+        assert_eq!(app.sql("SELECT count(*) FROM users WHERE address = 'cod@example.com'").await, "1");
+        assert_eq!(app.sql("SHOW search_path").await, r#""$user", public, heroku_ext"#);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_from_the_bucket_of_another_cluster_is_restored() {
+    let app = App::new().await;
+    app.sql(SHELVES).await;
+    app.run(r#"{ echo '{"settings":[],"rows":{}}'; pg_dump -Fc; } >copy; psql -Xqc 'DELETE FROM shelves'"#).await;
+
+    app.restore("copy", Mode::Default).await;
+    assert_eq!(app.sql("TABLE shelves").await, "1|Käse");
+}
+
+#[tokio::test]
 async fn every_format_is_restored_over_a_changed_table() {
     let app = App::new().await;
     app.run(SCHEMA).await;
