@@ -113,7 +113,7 @@ async fn first_release(
     release.env.extend(options.cache.then(|| ("CACHE".to_owned(), "true".to_owned())));
     release.env.extend((!engine.can_share).then(|| (engine.password_variable.to_owned(), password.to_owned())));
 
-    // The operator's verdict on the hosts' kernel also holds for dedicated servers, and for those that prove backups.
+    // MongoDB's image of an earlier release refuses some kernels. The operator's override holds for all of its servers.
     let shared = release_of(sql, &InstanceName { dedicated: None, ..name }.to_string()).await?;
     release.env.extend(shared.env.into_iter().filter(|(name, _)| name == "SKIP_KERNEL_CHECK"));
 
