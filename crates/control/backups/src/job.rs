@@ -2,6 +2,7 @@
 
 use std::io;
 
+use flynn_core::hosts::{self, Host};
 use flynn_core::{ApiState, jobs};
 use flynn_destination::streams::{self, Chunks};
 use flynn_host_client::{AttachReceiver, AttachSender};
@@ -33,12 +34,24 @@ pub(crate) async fn run_tool(
     };
 
     // The job may unpack a whole server. It ends by itself before it fills the disk.
-    if let Ok(Some(host)) = crate::restic_job::host_with_room(api, 0).await
+    if let Ok(Some(host)) = host_with_room(api, 0).await
         && let Ok(started) = Box::pin(jobs::run_attached_on(api, server, job.clone(), &host, Vec::new())).await
     {
         return Ok(connect(started, input, |_| {}));
     }
     run(api, server, job, input, |_| {}).await
+}
+
+/// Returns the host with the most room, if a scratch copy of this size leaves a tenth of its disk free.
+pub(crate) async fn host_with_room(api: &ApiState, files_bytes: u64) -> Result<Option<Host>> {
+    let space = hosts::disk_space(api).await?;
+    let mut rooms = Vec::new();
+    for host in hosts::all(api).await?.into_iter().filter(|host| !host.is_draining) {
+        rooms.extend(space.get(&host.id).map(|disk| (disk.spare(), host)));
+    }
+
+    let best = rooms.into_iter().max_by_key(|(spare_bytes, _)| *spare_bytes);
+    Ok(best.filter(|(spare_bytes, _)| *spare_bytes >= files_bytes).map(|(_, host)| host))
 }
 
 /// Returns the job's output, which fails if the input or the job does. `note` gets the job's messages.

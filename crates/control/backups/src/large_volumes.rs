@@ -104,7 +104,7 @@ impl Target {
         destination: &Destination,
         files_bytes: u64,
     ) -> Result<Self> {
-        if restic_job::host_with_room(api, files_bytes).await?.is_none() {
+        if crate::job::host_with_room(api, files_bytes).await?.is_none() {
             return Err(failure(format!("no host has room for a scratch copy of {} MB", files_bytes >> 20)));
         }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_core::hosts::{self, Host};
+use flynn_core::hosts::Host;
 use flynn_core::{ApiState, jobs};
 use flynn_destination::restic::{Report, Repository, Session, Snapshot, Task};
 use flynn_destination::streams::{self, Chunks};
@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::failure::failure;
-use crate::job;
+use crate::job::{self, host_with_room};
 
 const APP: &str = "controller";
 const SCRATCH: &str = "/data";
@@ -30,18 +30,6 @@ const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Two scratch copies that grow at the same time would each count on the same free space.
 static GROWING_COPIES: Semaphore = Semaphore::const_new(1);
-
-/// Returns the host with the most room, if a scratch copy of this size leaves a tenth of its disk free.
-pub(crate) async fn host_with_room(api: &ApiState, files_bytes: u64) -> Result<Option<Host>> {
-    let space = hosts::disk_space(api).await?;
-    let mut rooms = Vec::new();
-    for host in hosts::all(api).await?.into_iter().filter(|host| !host.is_draining) {
-        rooms.extend(space.get(&host.id).map(|disk| (disk.spare(), host)));
-    }
-
-    let best = rooms.into_iter().max_by_key(|(spare_bytes, _)| *spare_bytes);
-    Ok(best.filter(|(spare_bytes, _)| *spare_bytes >= files_bytes).map(|(_, host)| host))
-}
 
 async fn wait_for_room(api: &ApiState, files_bytes: u64) -> Result<Host> {
     let deadline = Instant::now() + ROOM_TIMEOUT;
