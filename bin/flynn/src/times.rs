@@ -21,7 +21,12 @@ pub(crate) fn parse_time(
 /// Reads an option whose distance, such as `2h`, lies in the past.
 pub(crate) fn past(arguments: &Arguments, option: &str) -> Result<Option<GoTime>, Failure> {
     let Some(text) = arguments.value(option) else { return Ok(None) };
-    Ok(Some(parse_past(text, Utc::now()).map_err(Failure::new)?.into()))
+    let time = parse_past(text, Utc::now()).map_err(|_| {
+        Failure::new(format!(
+            "{text:?} is no time: use one such as '10 minutes ago' or 2h, or 2030-06-30T14:05:00Z with its zone"
+        ))
+    })?;
+    Ok(Some(time.into()))
 }
 
 #[cfg(test)]

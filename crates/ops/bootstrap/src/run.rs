@@ -20,6 +20,8 @@ use crate::{backup, download};
 
 /// A step with this action generates the controller's key if it sets `controller_key`.
 const KEY_ACTION: &str = "gen-random";
+const AFTER_RESTORE: &str = "This cluster now sends its backups and logs to the destination of the old one. Type `flynn backup run`. \
+    If this is a rehearsal, type `flynn backup configure --destination none` instead.";
 
 /// Owns everything that outlives a step.
 struct Runner {
@@ -74,6 +76,9 @@ pub async fn bootstrap(
             && let Ok(policy) = flynn_membership::Policy::read(&runner.cluster.discoverd).await
         {
             runner.report.plain(&policy.describe());
+        }
+        if steps.peek().is_none() && runner.options.bucket.is_some() {
+            runner.report.plain(AFTER_RESTORE);
         }
         runner.run_step(&step).await.inspect_err(|err| runner.report.error(&step, &error_chain(err)))?;
     }

@@ -1,6 +1,6 @@
 //! Receives a backup of either layout, and loads the platform's databases from it.
 
-use flynn_archive::Archive;
+use flynn_archive::{Archive, parts};
 use flynn_backup::BackupFile;
 use flynn_backup::complete::PLATFORM;
 use flynn_backup::restore::{RestoreRequest, Source};
@@ -81,8 +81,16 @@ pub(crate) async fn receive(
 async fn store(config: &Config, mut input: impl AsyncBufRead + Unpin) -> std::io::Result<SavedArchive> {
     let path = config.work_dir.join("backup.tar");
     let mut output = BufWriter::with_capacity(1 << 20, tokio::fs::File::create(&path).await?);
-    tokio::io::copy_buf(&mut input, &mut output).await?;
+    let received = tokio::io::copy_buf(&mut input, &mut output).await;
     output.flush().await?;
+    if let Err(broken) = received {
+        // A controller that cannot go on sends its reason as the last entry, and then breaks the connection.
+        let reading = tokio::task::spawn_blocking(move || parts::read(std::fs::File::open(path)?, |_| Ok(())));
+        return Err(match reading.await? {
+            Ok(()) => broken,
+            Err(reason) => std::io::Error::other(format!("{reason} ({broken})")),
+        });
+    }
 
     let reading = tokio::task::spawn_blocking(move || BackupFile::open(&path, None));
     let backup = reading.await?.map_err(std::io::Error::other)?;

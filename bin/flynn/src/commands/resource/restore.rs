@@ -33,8 +33,10 @@ pub(super) async fn run(
         None => only_database(controller, app).await?,
     };
 
-    if point.backup.as_deref() == Some(LATEST) {
-        warn_of_older_copy(controller, app, &old.resource.id).await?;
+    if point.backup.as_deref() == Some(LATEST)
+        && let Some(backup) = announce_latest_copy(controller, app, &old.resource.id).await?
+    {
+        point.backup = Some(backup);
     }
 
     if !arguments.has("--replace") {
@@ -51,20 +53,30 @@ pub(super) async fn run(
     copy_and_switch(controller, app, &old, options, "Restore").await
 }
 
-/// The newest usable copy may be weeks old if the later ones have failed.
-async fn warn_of_older_copy(controller: &Client, app: &str, resource_id: &str) -> Result<(), Failure> {
+/// Says which backup `latest` stands for, and returns its id. The newest usable copy may be weeks old if the later ones have
+/// failed. With the id, the restore fails if that copy's file is gone, instead of silently going further back.
+async fn announce_latest_copy(controller: &Client, app: &str, resource_id: &str) -> Result<Option<String>, Failure> {
     let mut copies = controller.app_backup_copies(app).await?.unwrap_or_default();
     copies.retain(|copy| copy.item == resource_id && copy.state != CopyState::Writing);
+    let Some(usable) = copies.iter().find(|copy| copy.state.is_usable()) else { return Ok(None) };
 
-    if let Some((newest, older)) = copies.split_first().filter(|(newest, _)| !newest.state.is_usable())
-        && let Some(usable) = older.iter().find(|copy| copy.state.is_usable())
-    {
+    let newest = &copies[0];
+    if newest.backup == usable.backup {
+        output::message(&format!("Restoring the copy of the backup {}.", usable.backup));
+    } else if newest.state == CopyState::Missing {
+        // The controller looks for the file again.
+        output::message(&format!(
+            "The newest copy ({}) is not usable (missing). Unless its file is back, this restores the older copy of the backup {}.",
+            newest.backup, usable.backup
+        ));
+        return Ok(None);
+    } else {
         output::message(&format!(
             "The newest copy ({}) is not usable ({}), so this restores the older copy of the backup {}.",
             newest.backup, newest.state, usable.backup
         ));
     }
-    Ok(())
+    Ok(Some(usable.backup.clone()))
 }
 
 async fn follow(controller: &Client, operation: Operation) -> Result<(), Failure> {

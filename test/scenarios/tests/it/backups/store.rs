@@ -66,9 +66,17 @@ impl Store {
     }
 
     pub(super) fn delete(&self, name: &str) {
+        self.request(name, &["-X", "DELETE"]);
+    }
+
+    pub(super) fn overwrite(&self, name: &str, text: &str) {
+        self.request(name, &["-X", "PUT", "-H", "Content-Type: text/plain", "--data-binary", text]);
+    }
+
+    fn request(&self, name: &str, options: &[&str]) {
         let url = format!("{}/{}/{name}", self.bucket.endpoint(self.bucket.port()), self.bucket.name);
         let mut curl = std::process::Command::new("curl");
-        curl.args(["-fsS", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "id:secret", "-X", "DELETE", &url]);
+        curl.args(["-fsS", "--aws-sigv4", "aws:amz:us-east-1:s3", "-u", "id:secret", &url]).args(options);
         assert!(curl.status().unwrap().success());
     }
 
