@@ -6,7 +6,11 @@ target=${CARGO_TARGET_DIR:-$PWD/target}
 compiler=$PWD/script/lib/rustc
 . script/lib/dashboard.sh
 
-dev_cargo() { RUSTC_WORKSPACE_WRAPPER=$compiler cargo "$@"; }
+dev_cargo() (
+  # The compiler is faster when its allocator uses huge pages. Tests do not get this setting, which Valkey would also obey.
+  case $1 in build | check) export MALLOC_CONF=thp:always,metadata_thp:always ;; esac
+  RUSTC_WORKSPACE_WRAPPER=$compiler exec cargo "$@"
+)
 
 # Like `cargo build`, but fails after a warning. Cargo repeats the warnings of crates that it need not compile again.
 build_without_warnings() {
