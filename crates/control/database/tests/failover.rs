@@ -125,7 +125,7 @@ async fn a_query_without_a_timeout_fails_when_its_server_loses_power() {
 
 /// Relays connections as an overloaded server accepts them: all logins share one processor, also the abandoned ones.
 async fn relay_slowly(relay: TcpListener, socket: PathBuf) {
-    const SLICE: Duration = Duration::from_millis(10);
+    const SLICE_DURATION: Duration = Duration::from_millis(10);
     const SLICES_OF_A_LOGIN: u32 = 30;
 
     let processor = Arc::new(Mutex::new(()));
@@ -136,7 +136,7 @@ async fn relay_slowly(relay: TcpListener, socket: PathBuf) {
         tokio::spawn(async move {
             for _ in 0..SLICES_OF_A_LOGIN {
                 let _turn = processor.lock().await;
-                tokio::time::sleep(SLICE).await;
+                tokio::time::sleep(SLICE_DURATION).await;
             }
             let mut server = UnixStream::connect(socket).await.expect("connect to the server");
             let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await; // the pool may have given up
