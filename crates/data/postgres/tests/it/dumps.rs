@@ -147,7 +147,7 @@ async fn an_app_from_heroku_still_finds_its_users_whatever_the_case_of_their_add
 async fn a_copy_from_the_bucket_of_another_cluster_is_restored() {
     let app = App::new().await;
     app.sql(SHELVES).await;
-    app.run(r#"{ echo '{"settings":[],"rows":{}}'; pg_dump -Fc; } >copy; psql -Xqc 'DELETE FROM shelves'"#).await;
+    app.run(r#"{ echo '{"settings":[],"rows":{}}'; pg_dump -Fc; } | cat >copy; psql -Xqc 'DELETE FROM shelves'"#).await;
 
     app.restore("copy", Mode::Default).await;
     assert_eq!(app.sql("TABLE shelves").await, "1|Käse");
