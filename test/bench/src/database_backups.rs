@@ -18,8 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const COMPONENTS: [(&str, &str); 2] = [("controller", "the controller"), ("postgres", "the server's agent")];
 
 const DUMP: &str = "pg_dump -Fc --table=orders --file=/data/dump";
+/// Filling the table can outrun the archive, which then has a gap and a second range of times.
 const WAIT_FOR_ARCHIVE: &str = r#"now=$(date +%s)
-    until [ $(date +%s -d "$(flynn pg info | awk '/Restorable/ { print $4 }')") -ge $now ]; do sleep 1; done"#;
+    until [ $(date +%s -d "$(flynn pg info | awk '/Restorable/ { print $4 }' | tail -1)") -ge $now ]; do sleep 1; done"#;
 
 /// The results for one size of the database.
 #[derive(Default)]
