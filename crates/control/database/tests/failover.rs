@@ -95,17 +95,28 @@ async fn a_write_is_committed_after_another_request_was_cancelled_while_it_began
     assert_eq!(rows, 1);
 }
 
+/// Returns a pool that connects to a listener of the test, that listener, and the socket of the real server.
+async fn pool_behind_relay(database: &Database) -> (sqlx::PgPool, TcpListener, PathBuf) {
+    let direct = database.options();
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("set up the relay");
+    let relayed = PgConnectOptions::new_without_pgpass()
+        .host("127.0.0.1")
+        .port(relay.local_addr().expect("set up the relay").port());
+    let pool = pool(
+        relayed.username(direct.get_username()).database(direct.get_database().expect("set up the relay")),
+        "failover-test",
+    );
+    let socket = direct.get_socket().expect("the server has a socket").join(format!(".s.PGSQL.{}", direct.get_port()));
+    (pool, relay, socket)
+}
+
 #[tokio::test]
 async fn a_query_without_a_timeout_fails_when_its_server_loses_power() {
     let database = Database::empty().await;
-    let direct = database.options();
-    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let relayed = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(relay.local_addr().unwrap().port());
-    let pool = pool(relayed.username(direct.get_username()).database(direct.get_database().unwrap()), "failover-test");
+    let (pool, relay, socket) = pool_behind_relay(&database).await;
     let query = tokio::spawn(async move { pool.execute("SELECT pg_sleep(1000)").await });
 
     let (mut client, _) = relay.accept().await.unwrap();
-    let socket = direct.get_socket().unwrap().join(format!(".s.PGSQL.{}", direct.get_port()));
     let mut server = UnixStream::connect(socket).await.unwrap();
     let mut watcher = database.connect().await;
     let has_begun = async {
@@ -147,11 +158,7 @@ async fn relay_slowly(relay: TcpListener, socket: PathBuf) {
 #[tokio::test]
 async fn a_burst_of_requests_is_served_by_a_new_primary_that_logs_clients_in_slowly() {
     let database = Database::empty().await;
-    let direct = database.options();
-    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let relayed = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(relay.local_addr().unwrap().port());
-    let pool = pool(relayed.username(direct.get_username()).database(direct.get_database().unwrap()), "failover-test");
-    let socket = direct.get_socket().unwrap().join(format!(".s.PGSQL.{}", direct.get_port()));
+    let (pool, relay, socket) = pool_behind_relay(&database).await;
     tokio::spawn(relay_slowly(relay, socket));
 
     // Twenty logins at once would each take longer than a pool waits for one.
