@@ -233,6 +233,7 @@ mod tests {
     fn an_unproven_copy_is_restored_only_by_its_id() {
         assert!(selected(&[Failed, Unproven], LATEST).unwrap_err().ends_with("name the backup 1"));
         assert_eq!(selected(&[Failed, Unproven], "1").unwrap(), "1");
-        assert!(selected(&[Failed, Good], "0").unwrap_err().contains("(failed): broken"));
+        let reason = selected(&[Failed, Good], "0").unwrap_err();
+        assert!(reason.ends_with(&format!("(failed): broken. {EARLIER_COPY}")), "{reason}");
     }
 }
