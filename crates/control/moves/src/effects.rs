@@ -58,7 +58,7 @@ pub trait Transaction: Send {
     /// Also has the data removed.
     async fn delete_resource(&mut self, resource: &Resource) -> Result<()>;
 
-    /// Gives the copy the name and the role of the old resource, which stays attached, and gives the app a new release.
+    /// Attaches the copy under the name and role of the old resource, which stays attached, and creates a release.
     async fn switch(&mut self, app: &App, old: ResourceAttachment, copy_id: &str, notes: &Notes) -> Result<Trial>;
 
     /// Undoes [`Self::switch`]. The copy stays attached.

@@ -127,7 +127,7 @@ pub async fn insert(
     Ok(())
 }
 
-/// Gives a release the time, the author and the entries in the history that another release of its app has.
+/// Sets the time, the author and the history entries of a release to those of another release of its app.
 pub async fn take_place_of(sql: &mut PgConnection, id: ReleaseUuid, original: ReleaseUuid) -> Result<()> {
     let update = sqlx::query(
         "WITH entries AS (UPDATE release_history h SET release_id = $1 FROM releases r

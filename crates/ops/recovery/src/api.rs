@@ -62,7 +62,7 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    /// Tells a server what its peer on the surviving host has answered.
+    /// Records in a server the status that its peer on the surviving host has reported.
     pub(crate) fn apply_report(&self, server: &mut Server, survivor: &str) {
         let mut reports = BTreeMap::new();
         if let Some(replica) = server.replica_on(survivor)

@@ -75,7 +75,7 @@ fn restoring(member: &str) -> String {
     format!("restore {member} (to go on without it, repeat the command with SKIP_MEMBERS={member})")
 }
 
-/// Gives each database whose server was given up its last copy. No backup since the loss lists such a database.
+/// Loads the last copy of each database whose server was given up. No backup since the loss lists such a database.
 async fn load_lost_databases(
     context: &mut Context<'_>,
     controller: &Client,
