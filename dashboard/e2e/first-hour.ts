@@ -10,6 +10,7 @@ import { flynn, PASSWORD, runStory, type Story, waitUntil } from "./story.ts";
 import type { Visit } from "./visit.ts";
 
 const APP = "hello";
+const VOLUME = "/data of web.1";
 const MARKUP = '<b id="markup">Good morning</b>';
 const CRASH = "cannot read the page missing.html";
 
@@ -238,14 +239,28 @@ async function backUp({ admin }: Story) {
   await admin.button("Back up now").click();
   await admin.submit();
   await admin.check("backups", admin.row("Good"));
+}
 
+async function restoreAVolumeFromItsPage({ admin }: Story) {
   await admin.follow("Apps", APP, "Settings", "Backups");
-  const restoreFiles = admin.page.getByRole("button", { name: /^Restore \/data from/ });
-  await admin.check("copies", restoreFiles);
-  await restoreFiles.click();
-  await admin.submit();
+  await admin.check("copies", admin.row(VOLUME).getByText("Good", { exact: true }));
+  await admin.follow(VOLUME);
+  await admin.waitFor(admin.heading(`Volume ${VOLUME}`));
+  await admin.checkEveryLook("volume");
 
-  await admin.button("Restore postgres").click();
+  await admin.button("Restore").first().click();
+  await admin.submit();
+  await admin.waitFor(admin.page.getByText("This volume is detached"));
+}
+
+async function restoreADatabaseFromItsPage({ admin }: Story) {
+  await admin.follow("Backups", "postgres");
+  await admin.page.reload();
+  await admin.waitFor(admin.heading("Database postgres"));
+  await admin.waitFor(admin.page.getByRole("region", { name: "Restorable times" }).getByText(/times of its copies/));
+  await admin.waitFor(admin.page.getByRole("table", { name: "Copies of postgres" }).getByText("Good"));
+
+  await admin.button("Restore").click();
   await admin.check("restore-database", admin.dialog.getByRole("combobox"));
   await admin.dialog.getByRole("checkbox", { name: /Switch the app/ }).check();
   await admin.dialog.getByText("Show the flynn command").click();
@@ -257,7 +272,30 @@ async function backUp({ admin }: Story) {
   const restore = admin.page.getByRole("status").filter({ hasText: "Restore postgres" });
   await restore.filter({ hasText: /Succeeded|Failed/ }).waitFor({ timeout: 180_000 });
   await admin.check("restored-database", admin.page.getByText(/The old copy stays attached/));
-  await admin.follow("Settings");
+}
+
+async function deleteTheOldVolumeAndStillFindItsCopies({ admin }: Story) {
+  await admin.follow("Settings", "Volumes");
+  const oldVolume = admin.row("Detached");
+  const address = await oldVolume.getByRole("link").getAttribute("href");
+  assert.ok(address);
+  await oldVolume.getByRole("button", { name: "Delete the data of /data" }).click();
+  await admin.field(/to confirm/).fill(APP);
+  await admin.submit();
+
+  await oldVolume.waitFor({ state: "detached" });
+
+  await admin.page.goto(address);
+  await admin.waitFor(admin.page.getByText("This volume was deleted"));
+  await admin.waitFor(admin.button("Restore"));
+}
+
+async function followLinksWithAWrongId({ admin }: Story) {
+  await admin.page.goto(`/apps/${APP}/settings/volumes/wrong`);
+  await admin.waitFor(admin.page.getByText("Volume not found"));
+  await admin.page.goto(`/apps/${APP}/settings/databases/wrong`);
+  await admin.check("database-not-found", admin.page.getByText("Database not found"));
+  await admin.follow("Show all databases and volumes");
 }
 
 async function deleteAndUndelete({ admin }: Story) {
@@ -286,6 +324,10 @@ await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
   inviteAViewerWhoCanChangeNothing,
   visitTheAppWhileLoggedIn,
   backUp,
+  restoreAVolumeFromItsPage,
+  restoreADatabaseFromItsPage,
+  deleteTheOldVolumeAndStillFindItsCopies,
+  followLinksWithAWrongId,
   deleteAndUndelete,
   seeTheAppHealthyAgain,
 ]);

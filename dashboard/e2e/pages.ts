@@ -1,18 +1,9 @@
 import type { Visit } from "./visit.ts";
 
-const SETTINGS = [
-  "Domains",
-  "Databases",
-  "Volumes",
-  "Backups",
-  "Scheduled jobs",
-  "Deploy on push",
-  "Access",
-  "General",
-];
+const SETTINGS = ["Domains", "Volumes", "Backups", "Scheduled jobs", "Deploy on push", "Access", "General"];
 const OTHER_PAGES = ["Cluster", "Command line", "People", "Tokens", "Notifications", "Audit log", "Teams"];
 
-/** Opens each page by the links that lead to it. The app must have a build. */
+/** Opens each page by the links that lead to it. The app must have a build and a PostgreSQL database. */
 export async function forEachPage(visit: Visit, app: string, inspect: (name: string) => Promise<void>): Promise<void> {
   async function open(name: string, ...links: (string | RegExp)[]) {
     await visit.follow(...links);
@@ -27,6 +18,8 @@ export async function forEachPage(visit: Visit, app: string, inspect: (name: str
   await open("Release", /^v\d+ /);
   await open("Build", "Releases", "Build log");
   await open("Environment", "Settings");
+  await open("Databases", "Databases");
+  await open("Database", "postgres");
   for (const name of [...SETTINGS, ...OTHER_PAGES]) await open(name, name);
   await open("Team", "default");
   await open("Account", /^Account of/);

@@ -1,10 +1,12 @@
 import { useQuery } from "@tanstack/react-query";
 import { Database, Trash2, Unlink } from "lucide-react";
+import { Link } from "react-router";
 
 import { api, bodyOf, ofApp, POLL_SLOWLY, useApi } from "../api/client";
 import type { ResourceAttachment } from "../api/types";
 import { useApp } from "../app/useApp";
 import { RecentlyDeleted } from "../apps/RecentlyDeleted";
+import { databasePath } from "../shell/places";
 import { flynnApp } from "../text/command";
 import { formatBytes, plural } from "../text/format";
 import { Action } from "../ui/Action";
@@ -14,8 +16,8 @@ import { Empty, Loaded } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { AddDatabase } from "./AddDatabase";
+import { RestoreDatabase } from "./backups/RestoreDatabase";
 import { databaseName, describeServer, ENGINES, isShared, removeDatabase, whyNotChange } from "./databases";
-import { RestoreDatabase } from "./RestoreDatabase";
 
 function urlVariable({ resource, provider_name, is_main, name }: ResourceAttachment): string {
   const variable =
@@ -44,7 +46,7 @@ export function DatabasesPage() {
               columns={{
                 Database: (row) => (
                   <span className="inline wrap">
-                    <strong>{databaseName(row)}</strong>
+                    <DatabaseName attachment={row} />
                     {row.is_main && <Badge>Main</Badge>}
                     {isShared(row) && <Badge>Shared</Badge>}
                   </span>
@@ -67,6 +69,15 @@ export function DatabasesPage() {
       <RecentlyDeleted app={app} />
     </>
   );
+}
+
+/** Backups leave out the resources of other providers, so those have no page. */
+function DatabaseName({ attachment }: { attachment: ResourceAttachment }) {
+  const app = useApp();
+  const name = <strong>{databaseName(attachment)}</strong>;
+  if (!(attachment.provider_name in ENGINES)) return name;
+
+  return <Link to={databasePath(app, attachment.resource.id ?? "")}>{name}</Link>;
 }
 
 function Usage({ id }: { id: string }) {

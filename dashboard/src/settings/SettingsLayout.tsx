@@ -10,7 +10,7 @@ export function SettingsLayout() {
     <div className="settings">
       <nav className="nav-group" aria-label="Settings">
         {APP_SETTINGS.map(({ path, label }) => (
-          <NavLink key={path} className="nav-link" to={appPath(app, path)} end>
+          <NavLink key={path} className="nav-link" to={appPath(app, path)} end={path === "/settings"}>
             {label}
           </NavLink>
         ))}

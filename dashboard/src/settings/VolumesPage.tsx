@@ -1,9 +1,10 @@
 import { HardDrive, Plus, Trash2, Unlink } from "lucide-react";
+import { Link } from "react-router";
 
 import { api, ofApp, useApi } from "../api/client";
 import { whyNot } from "../api/permissions";
-import type { Volume } from "../api/types";
 import { useApp } from "../app/useApp";
+import { volumePath } from "../shell/places";
 import { flynnApp, option } from "../text/command";
 import { formatBytes } from "../text/format";
 import { Action } from "../ui/Action";
@@ -13,7 +14,7 @@ import { Section } from "../ui/Page";
 import { Empty, Loaded } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
-import { addMount, removeMount } from "./volumes";
+import { addMount, isDetached, isStoredData, jobOf, removeMount } from "./volumes";
 
 export function VolumesPage() {
   const app = useApp();
@@ -108,16 +109,10 @@ function AddVolume() {
   );
 }
 
-function ownerOf({ meta, job_type = "", decommissioned_at }: Volume): string {
-  const number = meta?.["flynn-controller.number"];
-  if (number === "0" || decommissioned_at) return "Detached";
-  return number ? `${job_type}.${number}` : job_type;
-}
-
 function StoredData() {
   const app = useApp();
   const volumes = useApi("get", "/apps/{app}/volumes", ofApp(app), {
-    select: (all) => all.filter((volume) => volume.state !== "destroyed" && !volume.delete_on_stop),
+    select: (all) => all.filter(isStoredData),
   });
   if (volumes.isPending || volumes.data?.length === 0) return null;
 
@@ -139,10 +134,12 @@ function StoredData() {
             columns={{
               Volume: (volume) => (
                 <Detailed detail={volume.id}>
-                  <code>{volume.path}</code>
+                  <Link to={volumePath(app, volume.id)}>
+                    <code>{volume.path}</code>
+                  </Link>
                 </Detailed>
               ),
-              Job: ownerOf,
+              Job: (volume) => (isDetached(volume) ? "Detached" : jobOf(volume)),
               Host: (volume) => volume.host_id,
               Created: (volume) => <Time value={volume.created_at} />,
             }}

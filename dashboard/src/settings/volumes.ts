@@ -1,8 +1,26 @@
-// Adds and removes mounts in the same steps as `flynn volume`.
+// Describes volumes, and adds and removes mounts, in the same way as `flynn volume`.
 
 import { api, bodyOf, ofApp } from "../api/client";
-import type { AppSummary, VolumeMount } from "../api/types";
+import type { AppSummary, Volume, VolumeMount } from "../api/types";
 import { redeploy } from "../app/deploy";
+
+const JOB_NUMBER = "flynn-controller.number";
+
+/** Returns whether the volume exists, and keeps its files when its job stops. */
+export function isStoredData({ state, delete_on_stop }: Volume): boolean {
+  return state !== "destroyed" && !delete_on_stop;
+}
+
+export function isDetached({ meta, decommissioned_at }: Volume): boolean {
+  return meta?.[JOB_NUMBER] === "0" || Boolean(decommissioned_at);
+}
+
+/** Returns a name such as `web.1`, or only the process type if the volume belongs to no single job. */
+export function jobOf(volume: Volume): string {
+  const { meta, job_type = "" } = volume;
+  const number = meta?.[JOB_NUMBER];
+  return number && !isDetached(volume) ? `${job_type}.${number}` : job_type;
+}
 
 function putMount(app: AppSummary, mount: VolumeMount) {
   return api.PUT("/apps/{app}/volume-mounts", { ...ofApp(app), body: mount });

@@ -44,3 +44,11 @@ export function appPath(app: { name: string }, path = ""): string {
 export function buildPath(app: { name: string }, id: string): string {
   return appPath(app, `/releases/builds/${id}`);
 }
+
+export function databasePath(app: { name: string }, id: string): string {
+  return appPath(app, `/settings/databases/${id}`);
+}
+
+export function volumePath(app: { name: string }, id: string): string {
+  return appPath(app, `/settings/volumes/${id}`);
+}

@@ -1,16 +1,16 @@
 import { History } from "lucide-react";
 import { useState } from "react";
 
-import { api, bodyOf, ofApp, useApi } from "../api/client";
-import { whyNot } from "../api/permissions";
-import type { Operation, ResourceAttachment } from "../api/types";
-import { useApp } from "../app/useApp";
-import { flynnApp, option } from "../text/command";
-import { formatDateTime } from "../text/format";
-import { Action } from "../ui/Action";
-import { Check, SelectField } from "../ui/Choice";
-import { Field, type FormValues } from "../ui/Form";
-import { addDatabase, databaseName, describeServer, isShared, whyNotChange } from "./databases";
+import { api, bodyOf, ofApp, useApi } from "../../api/client";
+import { whyNot } from "../../api/permissions";
+import type { Operation, ResourceAttachment } from "../../api/types";
+import { useApp } from "../../app/useApp";
+import { flynnApp, option } from "../../text/command";
+import { formatDateTime } from "../../text/format";
+import { Action } from "../../ui/Action";
+import { Check, SelectField } from "../../ui/Choice";
+import { Field, type FormValues } from "../../ui/Form";
+import { addDatabase, databaseName, describeServer, isShared, whyNotChange } from "../databases";
 
 /** The field has the browser's local time. */
 function timeOf(value: FormValues): string | undefined {
@@ -18,7 +18,7 @@ function timeOf(value: FormValues): string | undefined {
   return Number.isNaN(time.getTime()) ? undefined : time.toISOString();
 }
 
-export function RestoreDatabase({ attachment }: { attachment: ResourceAttachment }) {
+export function RestoreDatabase({ attachment, label }: { attachment: ResourceAttachment; label?: string }) {
   const app = useApp();
   const id = attachment.resource.id ?? "";
   const isDedicated = describeServer(attachment).endsWith("dedicated");
@@ -40,6 +40,7 @@ export function RestoreDatabase({ attachment }: { attachment: ResourceAttachment
 
   return (
     <Action
+      label={label}
       icon={History}
       disabledReason={whyNotChange(app) ?? whyNot(app, "manage")}
       title={`Restore ${databaseName(attachment)}`}
