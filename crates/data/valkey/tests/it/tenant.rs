@@ -42,6 +42,23 @@ async fn a_restored_dump_reaches_the_disk_of_the_sync() {
 }
 
 #[tokio::test]
+async fn a_packed_dump_is_restored() {
+    let cluster = Cluster::of_one(&[]).await;
+    let mut app = App::of(&cluster, 1).await;
+    app.call("SET a original").await.unwrap();
+    tool(&cluster, "/bin/dump-flynn-redis", ">dump.rdb").await.unwrap();
+
+    let zip = r#"perl -MIO::Compress::Zip=zip -e 'zip "dump.rdb", "-"'"#;
+    for input in ["gzip <dump.rdb", "xz <dump.rdb", "tar -c dump.rdb | zstd", zip] {
+        app.call("SET a changed").await.unwrap();
+
+        tool(&cluster, "/bin/restore-flynn-redis", &format!("< <({input})")).await.expect(input);
+
+        assert_eq!(app.call("GET a").await.unwrap(), "original", "{input}");
+    }
+}
+
+#[tokio::test]
 async fn a_dump_that_cannot_be_loaded_changes_nothing() {
     let mut cluster = Cluster::of_one(&[]).await;
     let mut app = App::of(&cluster, 1).await;
@@ -60,6 +77,7 @@ async fn a_dump_that_cannot_be_loaded_changes_nothing() {
     for (input, reason) in [
         ("true", "not an RDB dump"),
         ("head -c -12 dump", "damaged"),
+        ("xz <dump | head -c -9", "damaged"),
         ("sed s/original/origimal/ dump", "damaged"),
         ("sed 1s/REDIS0011/REDIS0012/ dump", "damaged"),
         ("sed 1s/REDIS0011/VALKEY080/ dump", "too new"),
