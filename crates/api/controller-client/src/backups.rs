@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use flynn_http_client::{ClientError, Download, path_segment, with_query};
@@ -17,6 +18,9 @@ use crate::Client;
 use crate::client::optional;
 use crate::commands::app_path;
 use crate::instances::COPY_TIMEOUT;
+
+/// The controller tries a destination that is down for up to a minute, and only then answers with the reason.
+const STORED_ARCHIVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Client {
     /// Returns `None` for an older cluster.
@@ -66,7 +70,7 @@ impl Client {
 
     /// Streams a stored backup, decrypted.
     pub async fn stored_archive(&self, id: &str) -> Result<Download, ClientError> {
-        self.http.open(&format!("/backups/{}/archive", path_segment(id)), &HeaderMap::new()).await
+        self.open_stored(&format!("/backups/{}/archive", path_segment(id))).await
     }
 
     /// Like [`Client::stored_archive`], but may leave out the databases and volumes of other apps.
@@ -74,7 +78,11 @@ impl Client {
         let mut filter = ArchiveFilter::default();
         filter.app = Some(app.to_owned());
         let path = with_query(&format!("/backups/{}/archive", path_segment(id)), &filter);
-        self.http.open(&path, &HeaderMap::new()).await
+        self.open_stored(&path).await
+    }
+
+    async fn open_stored(&self, path: &str) -> Result<Download, ClientError> {
+        self.http.clone().with_timeout(STORED_ARCHIVE_TIMEOUT).open(path, &HeaderMap::new()).await
     }
 
     /// Starts the apps that a bootstrap has kept stopped until their data was back.

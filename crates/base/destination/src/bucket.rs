@@ -12,6 +12,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 
 use crate::copies::{self, Candidate, ItemData};
+use crate::providers::Retries;
 use crate::streams::{self, Chunks};
 use crate::upload::Uploader;
 use crate::{names, providers, restic};
@@ -56,10 +57,19 @@ pub(crate) fn store_error(err: object_store::Error) -> io::Error {
 }
 
 impl Bucket {
-    /// Sends no request yet.
+    /// Sends no request yet. A request fails within seconds if the store is down.
     pub fn open(destination: &Destination) -> io::Result<Self> {
-        let store = providers::connect(destination)?;
-        let uploader = Arc::new(Uploader::new(destination.clone(), store.clone()));
+        Self::open_with(destination, Retries::Brief)
+    }
+
+    /// Like [`Self::open`], but a request outlasts a restart of the store, which would otherwise cost a whole copy or restore.
+    pub fn open_for_transfers(destination: &Destination) -> io::Result<Self> {
+        Self::open_with(destination, Retries::Long)
+    }
+
+    fn open_with(destination: &Destination, retries: Retries) -> io::Result<Self> {
+        let store = providers::connect(destination, retries)?;
+        let uploader = Arc::new(Uploader::new(destination.clone(), retries, store.clone()));
         let key = destination.key.expose().parse()?;
         Ok(Self { store, uploader, destination: Arc::new(destination.clone()), key })
     }

@@ -9,15 +9,34 @@ use flynn_types::backup::Destination;
 use flynn_types::secret::Secret;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use url::Url;
 
 /// For one part of an upload or download. A part of 8 MiB then needs only 0.2 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// The library counts this from the start of the first attempt, so it must outlast a request that hangs.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * REQUEST_TIMEOUT.as_secs());
-/// The growing delays add up to some seconds, after which a store that refuses every request is reported.
-const MAX_RETRIES: usize = 8;
+
+/// How long a client repeats a request while the store is unreachable, or answers with an error of its own.
+#[derive(Clone, Copy)]
+pub(crate) enum Retries {
+    /// For some seconds. Either a person waits for the answer, or the work is repeated soon anyway.
+    Brief,
+    /// For 30 to 60 seconds, which outlasts a restart of the store.
+    Long,
+}
+
+impl Retries {
+    fn config(self) -> RetryConfig {
+        let steady =
+            BackoffConfig { init_backoff: Duration::from_secs(2), max_backoff: Duration::from_secs(4), base: 2.0 };
+        let (max_retries, backoff) = match self {
+            Self::Brief => (8, BackoffConfig::default()),
+            Self::Long => (15, steady),
+        };
+        RetryConfig { retry_timeout: RETRY_TIMEOUT, max_retries, backoff }
+    }
+}
 
 struct Variables<'a>(&'a Destination);
 
@@ -40,18 +59,22 @@ impl Variables<'_> {
 }
 
 /// Only Amazon is known to take checksums of uploads.
-pub(crate) fn connect(destination: &Destination) -> io::Result<Arc<dyn ObjectStore>> {
-    connect_with(destination, |s3| s3.endpoint.is_none())
+pub(crate) fn connect(destination: &Destination, retries: Retries) -> io::Result<Arc<dyn ObjectStore>> {
+    connect_with(destination, retries, |s3| s3.endpoint.is_none())
 }
 
-pub(crate) fn connect_with_checksums(destination: &Destination) -> io::Result<Arc<dyn ObjectStore>> {
-    connect_with(destination, |_| true)
+pub(crate) fn connect_with_checksums(destination: &Destination, retries: Retries) -> io::Result<Arc<dyn ObjectStore>> {
+    connect_with(destination, retries, |_| true)
 }
 
-fn connect_with(destination: &Destination, gets_checksums: fn(&S3) -> bool) -> io::Result<Arc<dyn ObjectStore>> {
+fn connect_with(
+    destination: &Destination,
+    retries: Retries,
+    gets_checksums: fn(&S3) -> bool,
+) -> io::Result<Arc<dyn ObjectStore>> {
     let (location, folder) = locate(destination)?;
     let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT);
-    let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, max_retries: MAX_RETRIES, ..RetryConfig::default() };
+    let retry = retries.config();
 
     let client = match &location {
         Location::S3(s3) if gets_checksums(s3) => s3.connect_with_checksums(options, retry)?,

@@ -13,13 +13,14 @@ use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, WriteMultipart};
 
 use crate::bucket::store_error;
-use crate::providers;
+use crate::providers::{self, Retries};
 use crate::streams::{self, Chunks};
 
 const MAX_CONCURRENT_PARTS: usize = 2;
 
 pub(crate) struct Uploader {
     destination: Destination,
+    retries: Retries,
     store: Arc<dyn ObjectStore>,
     /// Is set once the store has accepted checksums after asking for them.
     store_with_checksums: OnceLock<Arc<dyn ObjectStore>>,
@@ -32,8 +33,8 @@ struct FirstPart {
 }
 
 impl Uploader {
-    pub(crate) fn new(destination: Destination, store: Arc<dyn ObjectStore>) -> Self {
-        Self { destination, store, store_with_checksums: OnceLock::new() }
+    pub(crate) fn new(destination: Destination, retries: Retries, store: Arc<dyn ObjectStore>) -> Self {
+        Self { destination, retries, store, store_with_checksums: OnceLock::new() }
     }
 
     /// The object appears only if the stream ends without an error.
@@ -56,7 +57,7 @@ impl Uploader {
         let store = self.store_with_checksums.get().unwrap_or(&self.store);
         match send_first_part(store, path, first).await {
             Err(err) if asks_for_checksum(&err) => {
-                let store = providers::connect_with_checksums(&self.destination)?;
+                let store = providers::connect_with_checksums(&self.destination, self.retries)?;
                 let upload = send_first_part(&store, path, first).await.map_err(store_error)?;
                 self.store_with_checksums.get_or_init(|| store);
                 Ok(upload)

@@ -21,6 +21,7 @@ const LARGE_BYTES: usize = (8 << 20) + 1000;
 struct Store {
     is_locked: AtomicBool,
     fails_second_part_once: AtomicBool,
+    is_down: AtomicBool,
     accepted_bytes: AtomicUsize,
 }
 
@@ -31,6 +32,10 @@ async fn respond(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    if store.is_down.load(Ordering::Relaxed) {
+        return StatusCode::SERVICE_UNAVAILABLE.into_response();
+    }
+
     let query = query.unwrap_or_default();
     if method != Method::PUT {
         return "<Result><UploadId>1</UploadId><ETag>tag</ETag></Result>".into_response();
@@ -90,4 +95,17 @@ async fn a_part_that_fails_is_sent_again() {
     assert_uploads(&store, &Bucket::open(&destination).unwrap(), LARGE_BYTES).await;
 
     assert!(!store.fails_second_part_once.load(Ordering::Relaxed));
+}
+
+#[tokio::test]
+async fn a_backup_outlasts_a_restart_of_the_store_that_fails_a_check() {
+    let (store, destination) = start_store().await;
+    store.is_down.store(true, Ordering::Relaxed);
+
+    let restart = async {
+        Bucket::open(&destination).unwrap().check().await.unwrap_err();
+        store.is_down.store(false, Ordering::Relaxed);
+    };
+    let bucket = Bucket::open_for_transfers(&destination).unwrap();
+    tokio::join!(assert_uploads(&store, &bucket, 100), restart);
 }

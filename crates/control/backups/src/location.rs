@@ -65,7 +65,7 @@ pub(crate) async fn write(
             source.explain(stored.map_err(host_error))?;
         }
         BackupLocation::Bucket(destination) => {
-            Bucket::open(destination)?.write(&name.in_bucket(), archive.boxed(), expected_bytes).await?;
+            Bucket::open_for_transfers(destination)?.write(&name.in_bucket(), archive.boxed(), expected_bytes).await?;
         }
     }
     Ok(size.load(Ordering::Relaxed))
@@ -84,10 +84,12 @@ pub(crate) async fn read(api: &ApiState, place: &BackupLocation, name: FileName<
                 file => Ok(Some(streams::from_body(file.map_err(host_error)?.bytes))),
             }
         }
-        BackupLocation::Bucket(destination) => match Bucket::open(destination)?.read(&name.in_bucket()).await {
-            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
-            file => Ok(Some(file?)),
-        },
+        BackupLocation::Bucket(destination) => {
+            match Bucket::open_for_transfers(destination)?.read(&name.in_bucket()).await {
+                Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+                file => Ok(Some(file?)),
+            }
+        }
     }
 }
 

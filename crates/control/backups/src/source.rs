@@ -104,7 +104,7 @@ pub(crate) async fn from_log(api: &ApiState, original: &Resource, time: DateTime
     let destination = queries::plan(&mut *api.sql().await?).await?.settings.destination;
     let destination =
         destination.ok_or_else(|| invalid("", "logs are archived only once backups have a destination"))?;
-    let driver = LogDriver { api: api.clone(), bucket: Bucket::open(&destination)?, destination };
+    let driver = LogDriver { api: api.clone(), bucket: Bucket::open_for_transfers(&destination)?, destination };
 
     // After a loss, the refusal then names the times that are left, and the archiver starts again at once.
     Box::pin(check_objects(&driver, &server)).await?;

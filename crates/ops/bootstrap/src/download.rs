@@ -37,7 +37,12 @@ pub(crate) async fn open_backup(
     }
 
     let Some(source) = &options.bucket else { return Ok((None, None)) };
-    let bucket = Bucket::open(&source.destination).with_context(|| format!("open {}", source.destination.url))?;
+    let opening = || format!("open {}", source.destination.url);
+    let bucket = Bucket::open_for_transfers(&source.destination).with_context(opening)?;
+
+    // A wrong address is reported within seconds.
+    Bucket::open(&source.destination).with_context(opening)?.good_backups().await.with_context(opening)?;
+
     let step = Step { id: PLAN_STEP.into(), action: "restore".into(), fields: serde_json::Map::new() };
     let mut print = |text: &str| report.info(&step, text);
 
@@ -80,7 +85,7 @@ pub(crate) async fn earlier_copy(
 
     let Some(source) = &options.bucket else { return Ok(None) };
     let Some(id) = plan.map(|plan| &plan.point.platform.id).or(source.backup_id.as_ref()) else { return Ok(None) };
-    Bucket::open(&source.destination)?.open_copy(id.clone(), item.to_owned()).await
+    Bucket::open_for_transfers(&source.destination)?.open_copy(id.clone(), item.to_owned()).await
 }
 
 async fn choose_point(

@@ -31,7 +31,7 @@ impl Repository {
             return Err(io::Error::other(format!("{folder:?} is not the folder of a repository")));
         }
         let password = password(destination.key.expose(), folder);
-        Ok(Self { bucket: Bucket::open(destination)?, folder: folder.to_owned(), password })
+        Ok(Self { bucket: Bucket::open_for_transfers(destination)?, folder: folder.to_owned(), password })
     }
 
     pub async fn has(&self, snapshot: &Snapshot) -> io::Result<bool> {

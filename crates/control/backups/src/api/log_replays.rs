@@ -41,8 +41,9 @@ async fn replay(State(api): State<ApiState>, Input(request): Input<LogReplay>) -
         return Err(failure("this would overwrite live databases: use `flynn resource restore` instead"));
     }
 
-    let finding =
-        async { Replay::find(&api, Bucket::open(&request.destination)?, &request.writer, &server, time).await };
+    let finding = async {
+        Replay::find(&api, Bucket::open_for_transfers(&request.destination)?, &request.writer, &server, time).await
+    };
     match finding.boxed().await {
         Ok(replay) => replay.fill(&resources).boxed().await.map(Json),
         // No database has changed, so the bootstrap can go on without the log.

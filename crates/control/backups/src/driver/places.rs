@@ -42,7 +42,7 @@ impl Places for CopyDriver {
     }
 
     async fn write_mark(&self, destination: &Destination, name: &str) -> Result<()> {
-        Bucket::open(destination)?.write(name, streams::from_bytes(""), 0).await
+        Bucket::open_for_transfers(destination)?.write(name, streams::from_bytes(""), 0).await
     }
 
     async fn delete_object(&self, destination: &Destination, name: &str) -> Result<()> {
