@@ -23,6 +23,10 @@ const HELPER_STOP_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The entrypoint of images built by `git push`. It sets up the app's environment.
 const RUNNER: &str = "/runner/init";
 
+/// Runs its arguments, and fails after a signal. A job that a stop ends by a signal would have the status 0.
+const FAIL_IF_STOPPED: &str = r#"stop() { kill $!; wait $!; echo "the job was stopped before it had finished" >&2; exit $1; }
+trap 'stop 130' INT; trap 'stop 143' TERM; exec 3<&0; "$@" <&3 3<&- & wait $!"#;
+
 /// Prepends the slug runner to the command if the release was built by `git push`.
 pub(crate) fn prepare(job: &mut NewJob, release: &Release) {
     let is_slug = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
@@ -59,6 +63,18 @@ pub(crate) async fn pipe(
     output: Sink,
 ) -> Result<(), Failure> {
     pipe_with_grace_period(controller, app, job, (input, output), HELPER_STOP_GRACE_PERIOD).await
+}
+
+/// Like [`pipe`], for a dump or a restore, which must not pass for complete if `flynn kill` or a drain stops its job.
+pub(crate) async fn pipe_whole(
+    controller: &Client,
+    app: &str,
+    mut job: NewJob,
+    input: Source,
+    output: Sink,
+) -> Result<(), Failure> {
+    job.args.splice(0..0, ["sh", "-c", FAIL_IF_STOPPED, "sh"].map(str::to_owned));
+    pipe(controller, app, job, input, output).await
 }
 
 /// Like [`pipe`], for a job that needs up to `kill_after` to undo its work after a signal.

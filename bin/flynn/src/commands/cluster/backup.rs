@@ -69,7 +69,7 @@ async fn write(
         let Some(job) = dump.job(&apps) else { continue };
         let file = target.temporary_file()?;
         let progress = ProgressIo::new(file.try_clone()?, quiet);
-        let dumped = attach::pipe(controller, dump.app, job, Box::new(io::empty()), Box::new(progress)).await;
+        let dumped = attach::pipe_whole(controller, dump.app, job, Box::new(io::empty()), Box::new(progress)).await;
         let dumped = dumped.and_then(|()| check_complete(dump, &file));
         dumped.map_err(|failure| failed(dump.what, failure))?;
         archive.file(dump.member, &file)?;

@@ -86,7 +86,7 @@ async fn run_step(controller: &Client, image: &str, words: &[&str]) -> Result<St
         ..NewJob::default()
     };
     let (mut file, mut text) = (tempfile::tempfile()?, String::new());
-    attach::pipe(controller, PLATFORM_SERVER, job, Box::new(io::empty()), Box::new(file.try_clone()?)).await?;
+    attach::pipe_whole(controller, PLATFORM_SERVER, job, Box::new(io::empty()), Box::new(file.try_clone()?)).await?;
 
     file.rewind()?;
     file.read_to_string(&mut text)?;

@@ -82,7 +82,7 @@ impl ArchivedDatabase {
             "mongodb" => database.mongo_tool("/bin/dump-flynn-mongodb"),
             _ => database.mysql_dump(),
         };
-        let dumped = attach::pipe(controller, app, job, Box::new(io::empty()), to).await;
+        let dumped = attach::pipe_whole(controller, app, job, Box::new(io::empty()), to).await;
         dumped.map_err(|failure| self.failed("creating", "dump", failure))
     }
 
@@ -102,7 +102,7 @@ impl ArchivedDatabase {
             "mongodb" => NewJob { data: true, ..database.mongo_tool("/bin/restore-flynn-mongodb") },
             _ => database.mysql_tool("load-flynn-mysql", super::PLAIN_MYSQL_LOAD),
         };
-        let restored = attach::pipe(controller, app, job, dump, Box::new(io::sink())).await;
+        let restored = attach::pipe_whole(controller, app, job, dump, Box::new(io::sink())).await;
         restored.map_err(|failure| self.failed("restoring", "database", failure))
     }
 

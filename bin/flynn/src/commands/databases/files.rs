@@ -24,7 +24,7 @@ pub(super) fn source(path: Option<&str>, quiet: bool) -> Result<Source, Failure>
 }
 
 pub(super) async fn restore(controller: &Client, app: &str, job: NewJob, input: Source) -> Result<(), Failure> {
-    attach::pipe(controller, app, job, input, Box::new(io::stdout())).await
+    attach::pipe_whole(controller, app, job, input, Box::new(io::stdout())).await
 }
 
 /// Runs a job whose output is a dump. A file appears only when it is complete.
@@ -36,6 +36,6 @@ pub(super) async fn dump(
     quiet: bool,
 ) -> Result<(), Failure> {
     let target = Target::open(path)?;
-    attach::pipe(controller, app, job, Box::new(io::empty()), target.writer(quiet)?).await?;
+    attach::pipe_whole(controller, app, job, Box::new(io::empty()), target.writer(quiet)?).await?;
     target.commit()
 }
