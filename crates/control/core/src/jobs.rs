@@ -100,12 +100,16 @@ pub async fn run_for_output(api: &ApiState, app: &str, new: NewJob) -> Result<At
     Ok(receiver)
 }
 
+/// Returns whether a job of this process type uses the app's databases outside of its formations. A build uses none.
+pub fn is_one_off(process_type: &str) -> bool {
+    ["", "release"].contains(&process_type)
+}
+
 pub async fn plan(api: &ApiState, app: &str, mut new: NewJob) -> Result<JobPlan> {
     releases::check_job(&new)?;
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
-    // A job with a process type is a build, which uses no database.
-    if !new.meta.contains_key(metadata::TYPE) {
+    if is_one_off(new.meta.get(metadata::TYPE).map_or("", String::as_str)) {
         operations::check_jobs_not_held(&mut sql, &app.id).await?;
     }
     let release_id = ReleaseUuid::parse(&new.release_id)?;

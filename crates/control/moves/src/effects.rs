@@ -23,6 +23,9 @@ pub trait Effects: Sync {
 
     /// Waits until the app's one-off and scheduled jobs have exited.
     async fn stop_one_off_jobs(&self) -> Result<()>;
+
+    /// Gives the app's one-off and scheduled jobs some time to end by themselves, and fails if one does not.
+    async fn wait_for_one_off_jobs(&self) -> Result<()>;
 }
 
 /// A transaction in the controller's database. Dropping it rolls it back.

@@ -14,19 +14,20 @@
 //!
 //! | Step | Does | Its undo |
 //! |---|---|---|
-//! | `stop` | notes the app's counts, scales it to zero, and waits | gives the app its counts back, and waits |
+//! | `stop` | holds new one-off jobs, waits for running ones, and scales the app to zero | gives the app its counts back, and ends the hold |
 //! | `copy` | loads a dump into a new tenant, and switches to it | has the new tenant removed |
 //! | `start` | waits until the jobs run | |
 //!
 //! The switch is one transaction. It records the resource, exchanges the attachments, creates a release with the app's former
-//! counts, and makes the operation irreversible. A move never switches back, because a job may have written to the copy.
+//! counts, ends the hold, and makes the operation irreversible. A move never switches back, because a job may have written to the
+//! copy.
 //!
 //! # A restore
 //!
 //! | Step | Does | Its undo |
 //! |---|---|---|
 //! | `load` | loads the past into a new resource of no app | deletes that resource, unless the app has got it |
-//! | `stop` | as in a move; also holds and stops one-off and scheduled jobs | as in a move, and ends the hold |
+//! | `stop` | as in a move, but stops the one-off jobs | as in a move |
 //! | `switch` | exchanges the attachments in one transaction, with a release | stops the app, and exchanges them again |
 //! | `start` | waits until the jobs stay up, redirects the earlier releases, and becomes irreversible | |
 //!

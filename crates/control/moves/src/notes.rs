@@ -28,12 +28,12 @@ pub struct Notes {
     pub tenant: Option<String>,
     /// The operation has become irreversible.
     pub has_switched: bool,
+    /// Keeps one-off and scheduled jobs from starting. `flynn_operations::holder_of_jobs` reads it.
+    pub holds_jobs: bool,
 
     /// Only a restore has this, and uses the fields below it.
     pub point: Option<RestorePoint>,
     pub is_cache: bool,
-    /// Keeps one-off and scheduled jobs from starting. `flynn_operations::holder_of_jobs` reads it.
-    pub holds_jobs: bool,
     /// The id of the resource that has the loaded copy.
     pub copy_id: Option<String>,
     /// Set while the app has the copy.

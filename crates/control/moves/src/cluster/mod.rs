@@ -99,6 +99,10 @@ impl Effects for Cluster<'_> {
     async fn stop_one_off_jobs(&self) -> Result<()> {
         one_off_jobs::stop(self.api, &self.attempt.app_id.to_string()).await
     }
+
+    async fn wait_for_one_off_jobs(&self) -> Result<()> {
+        one_off_jobs::wait_until_ended(self.api, &self.attempt.app_id.to_string()).await
+    }
 }
 
 /// Fails within seconds if the copy is to go into the resource's own instance, and that instance is what was lost.

@@ -21,6 +21,7 @@ pub(super) async fn copy_and_switch(effects: &dyn Effects, mut notes: Notes) -> 
     pause::end(&mut *transaction, &app, &mut notes).await?;
 
     notes.has_switched = true;
+    notes.holds_jobs = false;
     transaction.make_irreversible(&copy_id, &trial).await?;
     transaction.commit(&notes).await
 }

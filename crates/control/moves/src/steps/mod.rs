@@ -32,7 +32,7 @@ pub async fn run(effects: &dyn Effects, step: &str, notes: Notes) -> Result<()> 
     let running = match step {
         LOAD => load::run(effects, notes).boxed(),
         STOP if notes.is_restore() => switch::stop(effects, notes).boxed(),
-        STOP => pause::stop(effects, notes).boxed(),
+        STOP => pause::stop_after_one_off_jobs(effects, notes).boxed(),
         COPY => copy::copy_and_switch(effects, notes).boxed(),
         SWITCH => switch::to_copy(effects, notes).boxed(),
         START if notes.is_restore() => switch::confirm(effects, notes).boxed(),

@@ -12,6 +12,21 @@ pub(super) async fn lock_app(transaction: &mut dyn Transaction) -> Result<App> {
     Ok(transaction.lock_app().await?.ok_or_else(|| ApiError::conflict("the app was deleted"))?)
 }
 
+/// Stops the app for a move. A one-off job may be in the middle of a migration or a restore, so the move waits for its end.
+pub(super) async fn stop_after_one_off_jobs(effects: &dyn Effects, mut notes: Notes) -> Result<()> {
+    // The app keeps running during this wait.
+    if notes.pause.is_none() {
+        notes.holds_jobs = true;
+        effects.begin().await?.commit(&notes).await?;
+        effects.wait_for_one_off_jobs().await?;
+    }
+    stop(effects, notes).await?;
+
+    // A job may have been on its way to a host when the hold began.
+    effects.wait_for_one_off_jobs().await
+}
+
+/// Stops the jobs of the app's formations.
 pub(super) async fn stop(effects: &dyn Effects, mut notes: Notes) -> Result<()> {
     // A second attempt would take the zeros for the app's counts.
     if notes.pause.is_none() {

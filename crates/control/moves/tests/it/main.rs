@@ -100,6 +100,12 @@ async fn a_move_holds_its_app_until_a_cancellation_has_started_it_again() {
         refusal.says(409, &format!("the operation {} (Move postgres) is running", operation.id));
     }
 
+    let job = json!({ "release": company.release.id, "release_env": true, "args": ["report"] });
+    let migration = json!({ "release": company.release.id, "meta": { "flynn-controller.type": "release" } });
+    for job in [job, migration] {
+        controller.post("/apps/shop/jobs", &job).await.says(503, "(Move postgres) switches the app's database");
+    }
+
     developer.delete(&format!("/apps/shop/operations/{}", operation.id)).await.json::<Operation>();
 
     let ended = schedule_until_ended(&company, &operation).await;

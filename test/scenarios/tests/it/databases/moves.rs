@@ -6,19 +6,24 @@ use super::{psql, wait_for_output};
 use crate::platforms_survive::{Victim, kill};
 use crate::users_push_code::{Repository, assert_contains};
 
-/// Takes the lock that a dump of the app's database has to wait for. A move does not stop such a one-off job.
+/// Returns the start of a command line that runs SQL in the app's database from another app, whose jobs a move does not wait for.
+fn outside_psql(app: &str) -> String {
+    format!("flynn -a controller pg psql -- -d \"$(flynn -a {app} env get DATABASE_URL)\" -Atc")
+}
+
+/// Takes the lock that a dump of the app's database has to wait for.
 fn lock_table(shell: &Repository<'_>, app: &str) {
-    shell.run(&format!(
-        "setsid flynn -a {app} pg psql -- -c 'BEGIN; LOCK fish; SELECT pg_sleep(600)' </dev/null >/dev/null 2>&1 &"
-    ));
+    let psql = outside_psql(app);
+    shell.run(&format!("setsid {psql} 'BEGIN; LOCK fish; SELECT pg_sleep(600)' </dev/null >/dev/null 2>&1 &"));
+
     let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE usename = user AND wait_event = $$PgSleep$$";
-    wait_for_output(shell, &format!("flynn -a {app} pg psql -- -Atc '{sleepers}'"), "1");
+    wait_for_output(shell, &format!("{psql} '{sleepers}'"), "1");
 }
 
 fn unlock_table(shell: &Repository<'_>, app: &str) {
     let query =
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = user AND wait_event = 'PgSleep'";
-    assert_eq!(psql(shell, app, query), "t");
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = user AND wait_event = $$PgSleep$$";
+    assert_eq!(shell.run(&format!("{} '{query}'", outside_psql(app))), "t\n");
 }
 
 /// Starts a move, and kills the client once the app is stopped and the copy has begun.
@@ -42,6 +47,24 @@ fn assert_serves(shell: &Repository<'_>, app: &str) {
     assert_eq!(psql(shell, app, "TABLE fish"), "cod");
 }
 
+/// Needs the locked table, for which the dump waits.
+fn a_move_waits_for_a_dump_which_fails_if_it_is_killed(shell: &Repository<'_>, app: &str) {
+    shell.run(&format!(
+        "echo earlier >../fish.dump
+        setsid sh -c 'flynn -a {app} pg dump -q -f ../fish.dump; echo status $?' </dev/null >../dump-output 2>&1 &"
+    ));
+    let waiters = "SELECT count(*) FROM pg_stat_activity WHERE usename = user AND wait_event_type = $$Lock$$";
+    wait_for_output(shell, &format!("{} '{waiters}'", outside_psql(app)), "1");
+
+    let refusal = shell.refused(&format!("flynn -a {app} resource move postgres"));
+    assert!(!refusal.contains("scaling web"), "{refusal}");
+
+    let advice = refusal.split('`').find_map(|quoted| quoted.strip_prefix("flynn kill ")).expect(&refusal);
+    shell.run(&format!("flynn -a {app} kill {advice}"));
+    wait_for_output(shell, "grep status ../dump-output", "status 143");
+    assert_eq!(shell.run("cat ../fish.dump"), "earlier\n");
+}
+
 pub(super) fn a_move_is_undone_or_finished_without_its_client_and_its_controller(
     platform: &Platform,
     shell: &Repository<'_>,
@@ -49,6 +72,7 @@ pub(super) fn a_move_is_undone_or_finished_without_its_client_and_its_controller
 ) {
     let (old_url, old_resources) = (database_url(shell, app), shell.run(&format!("flynn -a {app} resource")));
     lock_table(shell, app);
+    a_move_waits_for_a_dump_which_fails_if_it_is_killed(shell, app);
 
     start_move_and_kill_client(shell, app);
     for command in ["scale web=1", "env set A=1", "delete -y", "resource move redis", "resource detach postgres"] {

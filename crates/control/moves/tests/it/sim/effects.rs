@@ -115,6 +115,15 @@ impl Effects for SimulatedEffects {
         }
         Ok(())
     }
+
+    async fn wait_for_one_off_jobs(&self) -> Result<()> {
+        let has_one_off_job = || self.world.lock().jobs.iter().any(|job| job.release.is_none());
+        next_tick().await;
+        while has_one_off_job() && !self.is_mutated(Mutation::NoWaitForOneOffJobs) {
+            next_tick().await;
+        }
+        Ok(())
+    }
 }
 
 /// The real ones lock the app and the operation, so nothing happens between the start of this one and its commit.

@@ -3,8 +3,7 @@
 //! The faults are crashes at any `await`, paused and deposed controllers, cancellations, full disks, failovers of both databases,
 //! loads that lose a row, jobs that do not stop, an earlier controller that scales the app, and an app that does not start.
 //!
-//! All hosts answer, and a job starts at once with the app's present database. A move leaves one-off jobs on the old database,
-//! so only restores meet such jobs.
+//! All hosts answer, and a job starts at once with the app's present database.
 
 mod controller;
 mod effects;
@@ -25,6 +24,8 @@ enum Mutation {
     /// The steps do not wait for the scheduler.
     NoWaitForJobs,
     OneOffJobsKeepRunning,
+    /// A move copies the database while a one-off job still runs.
+    NoWaitForOneOffJobs,
     /// One-off jobs can start during the switch.
     NoHoldOnJobs,
     /// A formation that was scaled up and down again looks unchanged.

@@ -115,6 +115,7 @@ fn each_safeguard_that_is_switched_off_is_noticed() {
         (Mutation::NoTakeover, ENDS, 1),
         (Mutation::NoWaitForJobs, ONE_WRITER, 2),
         (Mutation::OneOffJobsKeepRunning, ONE_WRITER, 2),
+        (Mutation::NoWaitForOneOffJobs, ONE_WRITER, 1),
         (Mutation::NoHoldOnJobs, ONE_WRITER, 2),
         (Mutation::NoTimeInFormations, DATA, 60),
         (Mutation::NoUptimeCheck, OUTCOME, 3),

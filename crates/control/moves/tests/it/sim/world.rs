@@ -256,7 +256,7 @@ impl World {
     }
 
     fn run_one_off_jobs(&mut self) {
-        if !self.is_restore || !self.one_in(8) {
+        if !self.one_in(8) {
             return;
         }
 
