@@ -36,8 +36,11 @@ pub(crate) async fn give_up(api: &ApiState, name: InstanceName) -> Result<()> {
     check_no_member_has_data(api, name).await?;
 
     // A peer that keeps running would remember the old generation, and refuse to be part of a new server.
-    server::set_running(api, name, false).await?;
-    wait_until_stopped(api, &app).await?;
+    let formations = store::formation::of_app(&mut sql, app.uuid()?).await?;
+    if server::has_started(&formations) {
+        server::set_running(api, name, false).await?;
+        wait_until_stopped(api, &app).await?;
+    }
 
     retire_data(api, name, &app).await?;
     server::forget_state(api, name).await?;

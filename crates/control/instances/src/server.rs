@@ -9,7 +9,7 @@ use flynn_core::{ApiState, hosts};
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_store as store;
 use flynn_store::{Error, HasUuid, ReleaseUuid, Result, invalid};
-use flynn_types::controller::{App, JobState, Release};
+use flynn_types::controller::{App, Formation, JobState, Release};
 use flynn_types::engine::{DATABASES, Engine, InstanceName, PLATFORM_SERVER, ResourceOptions};
 use flynn_types::error::ApiError;
 use flynn_types::resource::ResourceType;
@@ -59,9 +59,8 @@ pub(crate) async fn ensure(
         Some(app) => app,
         None => system_app::create(api, component.app()).await?,
     };
-    // A cluster that was bootstrapped from a backup has the app, but neither its jobs nor its images.
     let formations = store::formation::of_app(&mut sql, app.uuid()?).await?;
-    if formations.iter().all(|formation| formation.processes.is_empty()) {
+    if !has_started(&formations) {
         let release = first_release(&mut sql, name, options, password).await?;
         start_jobs(api, &component, &app, release).await?;
         api.wakeups.instances.wake();
@@ -70,6 +69,11 @@ pub(crate) async fn ensure(
     }
     drop(sql);
     wait_for_primary(api, &component.name, START_TIMEOUT).await
+}
+
+/// A cluster that was bootstrapped from a backup has an instance's app, but neither its jobs nor its images.
+pub(crate) fn has_started(formations: &[Formation]) -> bool {
+    formations.iter().any(|formation| !formation.processes.is_empty())
 }
 
 /// Starts a stopped shared instance like a new one, with as many peers as the platform's server has now.

@@ -332,4 +332,32 @@ mod slow {
         assert_eq!(psql(&shell, "notes", "TABLE notes"), "first");
         platform.cluster.down().unwrap();
     }
+
+    #[test]
+    fn an_operator_gives_up_a_server_of_which_no_database_has_a_copy() {
+        let images = &["postgres-17"];
+        let platform = cluster(ClusterOptions::with_empty_disk(), images, None);
+        let (user, store) = (User::at(&platform).unwrap(), Store::start());
+        let shop = shop(&platform, &user);
+        shop.run(&(store.credentials_for(&platform) + &manual("Set a destination")));
+        let copy = shop.run("flynn -a shop backup copies | awk '/postgres/ { print $(NF - 2) \"/\" $1; exit }'");
+        let key = shop.run("cat backup-key.txt");
+        platform.cluster.down().unwrap();
+
+        store.delete(&format!("production/items/{}.tar.age", copy.trim()));
+        let (_, backup) = copy.trim().split_once('/').unwrap();
+        let platform = Platform::hosts_with_engines(ClusterOptions::with_empty_disk(), images).unwrap();
+        let output = Access::new(&platform, &store).restore(&key, &format!("--backup-id {backup}"));
+        assert_contains(&output, &["not in the backup"]);
+
+        let user = User::at(&platform).unwrap();
+        let shell = Repository::new(&platform, &user, "shell");
+        let give_up = "flynn-host database give-up flynn-postgres-17";
+        wait_for_output(&shell, &format!("flynn-host status | grep -o '{give_up}'"), give_up);
+        assert_contains(&shell.run(&format!("{give_up} -y")), &["takes writes again"]);
+
+        shell.run("flynn -a shop resource remove -y postgres; flynn -a shop resource add postgres");
+        assert_eq!(psql(&shell, "shop", "SELECT 1"), "1");
+        platform.cluster.down().unwrap();
+    }
 }
