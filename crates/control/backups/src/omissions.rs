@@ -11,6 +11,8 @@ pub(crate) const UNFINISHED_RESTORE: &str =
 pub(crate) const NO_SNAPSHOT: &str =
     "perhaps some of the writes during the dump, because the server is of an earlier release: update the cluster";
 pub(crate) const UNLOGGED_ROWS: &str = "the rows of unlogged tables, because the server has no primary";
+/// The start of an omission that `dump-flynn-mysql` reports.
+pub(crate) const TABLE_HISTORY: &str = "the history of the table ";
 
 /// MySQL's comments quote the queries of stale views.
 const MAX_HEAD_BYTES: usize = 4 << 20;

@@ -21,7 +21,7 @@ use tracing::info;
 
 use crate::failure::failure;
 use crate::items::engine_of;
-use crate::omissions::{NO_SNAPSHOT, UNFINISHED_RESTORE, UNLOGGED_ROWS};
+use crate::omissions::{NO_SNAPSHOT, TABLE_HISTORY, UNFINISHED_RESTORE, UNLOGGED_ROWS};
 use crate::{job, queries};
 
 /// A single server with one tenant. If this controller dies, the tenant's lease ends, and another controller removes it.
@@ -106,10 +106,12 @@ impl Prover {
             let _ = self.remove_scratch().await; // its lease ends anyway
         }
         let lacks = |omission: &str| copy.contents.left_out.iter().any(|it| it == omission);
+        let lacks_history = copy.contents.left_out.iter().any(|it| it.starts_with(TABLE_HISTORY));
         match checked {
             Ok(_) if lacks(UNFINISHED_RESTORE) => Verdict::Bad(format!("it lacks {UNFINISHED_RESTORE}")),
             Ok(_) if lacks(NO_SNAPSHOT) => Verdict::Untested("it may not be from one moment".to_owned()),
             Ok(_) if lacks(UNLOGGED_ROWS) => Verdict::Untested(format!("it lacks {UNLOGGED_ROWS}")),
+            Ok(_) if lacks_history => Verdict::Untested("it lacks the history of system-versioned tables".to_owned()),
             Ok(_) => Verdict::Good,
             Err(LoadError::NoRoom(err)) => Verdict::Untested(err.message()),
             Err(LoadError::Failed(err)) => Verdict::Bad(format!("it does not restore: {}", err.message())),

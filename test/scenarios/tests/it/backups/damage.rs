@@ -60,10 +60,12 @@ mod slow {
         shell.run("flynn create -r '' shop; flynn -a shop resource add postgres; flynn -a shop resource add mysql");
         shell.run(
             "flynn -a shop mysql console -- -e 'CREATE TABLE gone (a INT); CREATE VIEW stale AS SELECT a FROM gone;
-                DROP TABLE gone; CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING'",
+                DROP TABLE gone'",
         );
         assert_eq!(shell.run("echo 'CREATE TABLE fish (a INT);' | flynn -a shop mysql restore -q"), "");
         shell.run("flynn create -r '' blog; flynn -a blog resource add postgres");
+        shell.run("flynn -a blog resource add mysql");
+        shell.run("flynn -a blog mysql console -- -e 'CREATE TABLE prices (a INT) WITH SYSTEM VERSIONING'");
         psql(&shell, "blog", "CREATE UNLOGGED TABLE sessions AS SELECT 1");
         for instance in ["flynn-postgres-17", "flynn-mariadb-11"] {
             flynn_harness::wait_until(CHANGE_TIMEOUT, instance, || platform.check_instance(instance)).unwrap();
@@ -77,7 +79,8 @@ mod slow {
         assert_contains(&output, &["of blog; its other copies are good", "the rows of unlogged tables"]);
         assert!(!output.contains("of shop, "), "{output}");
         assert_contains(&output, &omissions);
-        assert_contains(&shell.run("flynn -a shop backup copies"), &omissions);
+        assert_contains(&shell.run("flynn backup copies"), &omissions);
+        assert_eq!(shell.run("flynn -a blog backup copies | awk '$2 == \"stored\"' | wc -l"), "2\n");
         platform.cluster.down().unwrap();
     }
 
