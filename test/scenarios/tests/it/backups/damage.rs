@@ -80,7 +80,9 @@ mod slow {
         assert!(!output.contains("of shop, "), "{output}");
         assert_contains(&output, &omissions);
         assert_contains(&shell.run("flynn backup copies"), &omissions);
-        assert_eq!(shell.run("flynn -a blog backup copies | awk '$2 == \"stored\"' | wc -l"), "2\n");
+
+        let stored = shell.run("flynn -a blog backup copies 2>/dev/null | awk '$2 == \"stored\"' | wc -l");
+        assert_eq!(stored, "2\n");
         platform.cluster.down().unwrap();
     }
 
