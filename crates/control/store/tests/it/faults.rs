@@ -157,13 +157,14 @@ async fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
 
 #[tokio::test]
 async fn running_out_of_connections_is_a_retryable_error() {
-    let server = DedicatedServer::start(Limits { connections: 12, ..Limits::default() }).await;
+    let slots = 12;
+    let server = DedicatedServer::start(Limits { connections: slots, ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     let mut others = vec![PgConnection::connect_with(&server.options()).await.unwrap()];
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
-    // Takes every free connection slot until the API has no connection left.
-    let of_api = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'controller'";
-    while sqlx::query_scalar::<_, i64>(of_api).fetch_one(&mut others[0]).await.unwrap() > 0 {
+
+    // A terminated connection frees its slot a moment later, so only the count of our own shows that none is left.
+    while others.len() < slots as usize {
         let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'controller'";
         others[0].execute(cut).await.unwrap();
         while let Ok(other) = PgConnection::connect_with(&server.options()).await {
