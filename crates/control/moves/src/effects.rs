@@ -24,7 +24,7 @@ pub trait Effects: Sync {
     /// Waits until the app's one-off and scheduled jobs have exited.
     async fn stop_one_off_jobs(&self) -> Result<()>;
 
-    /// Gives the app's one-off and scheduled jobs some time to end by themselves, and fails if one does not.
+    /// Waits until the app's one-off and scheduled jobs have ended by themselves. Fails after a timeout.
     async fn wait_for_one_off_jobs(&self) -> Result<()>;
 }
 
