@@ -2,12 +2,13 @@
 //!
 //! Keep-alive probes cover only idle connections. If a host loses power before it has acknowledged the last write, Linux
 //! retransmits for 15 minutes. `TCP_USER_TIMEOUT` would shorten that, but it also ends connections to peers that are
-//! alive and merely do not read, such as a blob store with a slow disk.
+//! alive and merely do not read, such as a blob store with a slow disk. [`connect`] opens connections despite lost packets.
 //!
 //! **Invariant:** a [`MonitoredStream`] never gives up a peer whose kernel answers, however long that peer does not read.
 
 #![deny(unsafe_op_in_unsafe_fn)]
 
+mod connect;
 #[cfg(target_os = "linux")]
 pub mod library_sockets;
 mod sys;
@@ -20,6 +21,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
+
+pub use connect::connect;
 
 const CHECKS_PER_TIMEOUT: u32 = 4;
 /// A single one may have been sent a moment ago.

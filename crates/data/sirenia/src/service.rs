@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,7 +10,6 @@ use chrono::Utc;
 use flynn_discoverd_client::{Client, DiscoverdError, Registration, Watch};
 use flynn_types::discoverd::{EventKind, Instance, LeaderType, ServiceConfig, ServiceMeta};
 use flynn_types::sirenia::{ClusterState, PeerInfo, Role};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tracing::{error, warn};
 
@@ -19,6 +19,7 @@ use crate::{View, WriteFailure};
 /// Short, because the database may be fenced during a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_millis(800);
+/// Leaves room for four attempts to connect, so that lost packets do not add up to a failover.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 /// About three seconds.
 const MAX_FAILED_PROBES: u32 = 3;
@@ -79,8 +80,9 @@ impl Service {
 /// Whether the peer's host responds at the port of its API. The kernel does so however busy the peer is. A refusal counts
 /// too: the host then deregisters the job itself.
 async fn is_reachable(peer: &Instance) -> bool {
-    let Some((host, port)) = peer.host_port() else { return true };
-    let connection = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((host, port.saturating_add(1)))).await;
+    let Ok(server) = peer.addr.parse::<SocketAddr>() else { return true };
+    let api = SocketAddr::new(server.ip(), server.port().saturating_add(1));
+    let connection = tokio::time::timeout(PROBE_TIMEOUT, flynn_tcp::connect(api)).await;
     connection.is_ok_and(|result| result.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused))
 }
 

@@ -8,7 +8,6 @@ use flynn_tcp::MonitoredStream;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connect timeout per address.
@@ -63,7 +62,7 @@ fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 async fn attempt(address: SocketAddr) -> io::Result<MonitoredStream> {
-    let connecting = timeout(ATTEMPT_TIMEOUT, TcpStream::connect(address)).await;
+    let connecting = timeout(ATTEMPT_TIMEOUT, flynn_tcp::connect(address)).await;
     let stream = connecting.unwrap_or_else(|_| {
         let seconds = ATTEMPT_TIMEOUT.as_secs();
         Err(io::Error::new(

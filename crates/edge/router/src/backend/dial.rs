@@ -26,7 +26,7 @@ const MAX_HTTP2_HEADER_BYTES: u32 = 256 * 1024;
 
 /// Connects within `limit`.
 pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
-    let connected = tokio::time::timeout(limit, TcpStream::connect(address)).await;
+    let connected = tokio::time::timeout(limit, flynn_tcp::connect(address)).await;
     let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let _ = stream.set_nodelay(true); // a failure only adds latency
     let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL);
