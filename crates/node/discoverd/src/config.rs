@@ -77,10 +77,11 @@ impl fmt::Debug for Trust {
 /// Intervals and timeouts.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// Between two heartbeats of the Raft leader. An append that takes longer counts as failed and is sent again.
+    /// The Raft leader sends a heartbeat after one and a half times this. A consistent read needs a round trip between
+    /// the hosts within this time, which therefore limits their distance.
     pub heartbeat: Duration,
     /// Shortest and longest silence of the leader before a follower stands for election, counted from the end of its
-    /// lease, which lasts as long as the longest. Together: a dead leader is replaced within 1.35 s.
+    /// lease, which lasts as long as the longest. Together: a dead leader is replaced within 1.5 s.
     pub election: (Duration, Duration),
     /// An instance expires after this long without a heartbeat. No instance expires for twice this time after a Raft
     /// election.
@@ -106,7 +107,7 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(100),
+            heartbeat: Duration::from_millis(150),
             election: (Duration::from_millis(300), Duration::from_millis(600)),
             ttl: Duration::from_secs(10),
             expiry_interval: Duration::from_millis(500),

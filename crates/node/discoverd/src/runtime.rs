@@ -169,6 +169,12 @@ impl Discoverd {
         addresses
     }
 
+    /// Announces this node to a peer's own address, instead of another address of that peer's machine.
+    pub fn replace_peer(&self, alias: std::net::SocketAddr, peer: std::net::SocketAddr) {
+        self.node.contacts.remove_seed_addr(alias);
+        self.node.contacts.add_seed_addrs([peer]);
+    }
+
     /// Returns the id of the cluster, once this node has received it.
     pub fn cluster_id(&self) -> Option<String> {
         self.node.replica.with(|s| s.registry.cluster().map(str::to_owned))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::consensus::Member;
 use crate::registry::Pin;
 
-/// A node that responded within this time is alive. Heartbeats are sent every 100 ms.
+/// A node that responded within this time is alive. Heartbeats are sent several times a second.
 pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A host may join under a new node id once its old node has been silent for this long, or at once at the same address.
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(5);

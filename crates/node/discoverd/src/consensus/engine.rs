@@ -110,7 +110,7 @@ impl Consensus {
             election_timeout_min: millis(timing.election.0),
             election_timeout_max: millis(timing.election.1),
             install_snapshot_timeout: 10_000,
-            snapshot_max_chunk_size: 256 << 10,
+            snapshot_max_chunk_size: 64 << 10,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
             max_in_snapshot_log_to_keep: KEEP_LOGS,
             replication_lag_threshold: KEEP_LOGS,

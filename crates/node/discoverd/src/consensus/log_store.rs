@@ -16,8 +16,9 @@ use serde::de::DeserializeOwned;
 use super::writer::{Completion, LOG, Write, Writer, key, read_metadata, to_io};
 use super::{Entry, StorageError, TypeConfig};
 
-/// One message of replication carries at most this many bytes of entries (and at least one entry).
-const READ_LIMIT_BYTES: usize = 4 << 20;
+/// One message of replication carries at most this many bytes of entries (and at least one entry). A distant
+/// host on a link that loses packets receives that much in about a second.
+const READ_LIMIT_BYTES: usize = 256 << 10;
 
 #[derive(Clone)]
 pub(super) struct LogStore {

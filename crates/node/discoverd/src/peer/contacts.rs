@@ -112,6 +112,10 @@ impl Contacts {
         }
     }
 
+    pub(crate) fn remove_seed_addr(&self, addr: SocketAddr) {
+        self.lock().seed_addrs.remove(&addr);
+    }
+
     /// Returns all addresses to announce this node to.
     pub(crate) fn announce_targets(&self) -> BTreeSet<SocketAddr> {
         let inner = self.lock();
