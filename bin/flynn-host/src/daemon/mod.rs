@@ -7,6 +7,7 @@ pub(crate) mod allow_list;
 mod checks;
 mod cleanup;
 mod container_network;
+mod dead_connections;
 mod discovery;
 mod disk;
 mod external_ip;

@@ -34,7 +34,7 @@ use super::releases::{self, ThisDaemon};
 use super::saved_lease::load_lease;
 use super::settings::Settings;
 use super::sockets::Sockets;
-use super::{allow_list, disk, isolation, maintenance, membership, removal, stale_instances};
+use super::{allow_list, dead_connections, disk, isolation, maintenance, membership, removal, stale_instances};
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
@@ -67,6 +67,7 @@ impl Node {
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
         let stop_on_error = stop.clone().drop_guard();
+        let booted_at = dead_connections::time_of_boot(&settings.options.bridge_name);
         let runtime = runtime(settings)?;
         settings
             .options
@@ -140,6 +141,8 @@ impl Node {
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));
         let isolation = isolation::Enforcer::new(settings, Arc::clone(&host), &discoverd, client.clone())?;
         tokio::spawn(stop.clone().run_until_cancelled_owned(isolation.run(network_sender.subscribe())));
+        let resets = dead_connections::reset(network_sender.subscribe(), discoverd.clone(), cluster.clone(), booted_at);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(resets));
         maintenance::start(&client, &logs, &volumes, &stop);
         let disk = disk::watch(Arc::clone(&host), volumes.clone(), logs.clone(), Arc::clone(settings));
         tokio::spawn(stop.clone().run_until_cancelled_owned(disk));

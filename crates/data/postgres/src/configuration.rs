@@ -66,6 +66,8 @@ const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("dynamic_shared_memory_type", "posix"),
     // For the peers, the provider and backups, when clients have taken all other connections.
     ("superuser_reserved_connections", "10"),
+    // A long statement would otherwise keep its locks until it ends, although its client's host is lost.
+    ("client_connection_check_interval", "2s"),
     ("wal_level", "replica"),
     ("max_wal_senders", "15"),
     // Avoids an idle launcher process.

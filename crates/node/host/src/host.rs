@@ -140,6 +140,10 @@ impl Host {
         Ok(Arc::new(host))
     }
 
+    pub(crate) fn network(&self) -> Option<Arc<flynn_network::Network>> {
+        self.runner.network.borrow().clone()
+    }
+
     /// Returns the active jobs that have an address in the containers' network.
     pub fn networked_jobs(&self) -> Vec<(std::net::Ipv4Addr, ActiveJob)> {
         self.with_addresses().map(|(_, ip, job)| (ip, job)).collect()

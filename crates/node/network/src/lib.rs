@@ -9,6 +9,7 @@
 //! `namespace` (network namespaces). `reconciler` repairs it. `tunnel` has the WireGuard device and the routing rules,
 //! which exist before the host has a subnet. `port_guard` guards the ports between hosts,
 //! `isolation` keeps apps apart, and `other_firewalls` lets our devices through those of other programs.
+//! `dead_connections` resets connections inside containers, through `socket_table`.
 //!
 //! **Invariant**: a lease belongs to a host id and does not expire, even if the host is unreachable. Another host takes
 //! over the subnet only if no other is free, the cluster has removed the host, and nothing responds at its address.
@@ -39,6 +40,7 @@ mod attachment;
 mod bridge;
 mod cleanup;
 mod config;
+mod dead_connections;
 mod firewall;
 mod firewall_events;
 mod isolation;
@@ -52,6 +54,7 @@ mod port_guard;
 mod proc_sys;
 mod reconciler;
 mod routes;
+mod socket_table;
 mod status;
 mod store;
 mod tunnel;
@@ -60,6 +63,7 @@ pub use access::Access;
 pub use attachment::{AttachError, Attachment};
 pub use cleanup::CleanUpError;
 pub use config::{Config, OVERLAY_DEVICE, OVERLAY_PORT};
+pub use dead_connections::{DeadPeer, ResetNotice, is_reachable};
 pub use firewall::FirewallError;
 pub use flynn_lease::{self as lease, InvalidNet, Ipv4Net, MacAddr};
 pub use isolation::{AppRules, Isolation, IsolationRules};

@@ -45,6 +45,7 @@ pub(crate) async fn create(path: &Path) -> Result<Namespace, KernelError> {
         mount(Some(THREAD_NETNS), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .map_err(|err| failed("pin the network namespace at", &path)(err.into()))?;
         proc_sys::disable_ipv6("default"); // loopback exists already and keeps `::1`
+        proc_sys::shorten_keepalive();
         let opened = File::open(&path).map_err(failed("open network namespace", &path));
         match opened.and_then(|file| Ok(Namespace { netlink: Netlink::open()?, file })) {
             Ok(namespace) => Ok(namespace),
@@ -59,7 +60,7 @@ pub(crate) async fn create(path: &Path) -> Result<Namespace, KernelError> {
 
 /// Runs `job` in the current runtime's context on a new thread, whose namespaces it may change. Runs `undo` afterwards
 /// if the caller was cancelled.
-async fn on_own_thread<T: Send + 'static>(
+pub(crate) async fn on_own_thread<T: Send + 'static>(
     undo: impl FnOnce() + Send + 'static,
     job: impl FnOnce() -> Result<T, KernelError> + Send + 'static,
 ) -> Result<T, KernelError> {
@@ -74,9 +75,9 @@ async fn on_own_thread<T: Send + 'static>(
             }
         })
         .map_err(|err| KernelError::new("start a thread for a network namespace", err))?;
-    result
-        .await
-        .unwrap_or_else(|_| Err(KernelError::new("make a network namespace", io::Error::other("its thread panicked"))))
+    result.await.unwrap_or_else(|_| {
+        Err(KernelError::new("work in a network namespace", io::Error::other("its thread panicked")))
+    })
 }
 
 /// Removes a pin if it exists. The namespace lives on until its last process exits.

@@ -10,13 +10,13 @@ use flynn_tasks::Backoff;
 use flynn_types::error::with_causes;
 use flynn_types::id::{HostId, JobId};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument as _, error, info, info_span, warn};
 
 use crate::attachment::{self, AttachError, AttachSpec, Attachment};
+use crate::dead_connections::Sweeps;
 use crate::kernel::Netlink;
 use crate::lease::{self, Claim, Decision, InvalidSettings, Lease, Leases, Peer};
 use crate::pool::{AllocateError, Pool};
@@ -31,6 +31,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Network {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) sweeps: Sweeps,
     lease: watch::Receiver<Option<Lease>>,
     requests: mpsc::Sender<oneshot::Sender<Result<(), ReconcileError>>>,
     stop: Mutex<Option<DropGuard>>,
@@ -133,7 +134,14 @@ impl Network {
         let stop = CancellationToken::new();
         let span = info_span!("network", host_id = %shared.config.host_id);
         let task = tokio::spawn(reconciler.run(inbox, stop.clone()).instrument(span));
-        Ok(Self { shared, lease, requests, stop: Mutex::new(Some(stop.drop_guard())), task: Mutex::new(Some(task)) })
+        Ok(Self {
+            shared,
+            sweeps: Sweeps::default(),
+            lease,
+            requests,
+            stop: Mutex::new(Some(stop.drop_guard())),
+            task: Mutex::new(Some(task)),
+        })
     }
 
     /// Watches the lease, which the caller should save on disk. It is always set, and changes only if the host leases
@@ -277,7 +285,7 @@ async fn departed(config: &Config, store: &dyn LeaseStore, leases: &Leases) -> O
 
 /// Whether a machine responds at an address, if only by refusing the connection.
 async fn is_alive(address: SocketAddr) -> bool {
-    match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, flynn_tcp::connect(address)).await {
         Ok(Err(err)) => err.kind() == io::ErrorKind::ConnectionRefused,
         Ok(Ok(_)) => true,
         Err(_) => false,

@@ -27,6 +27,17 @@ pub(crate) fn disable_ipv6(interface: &str) {
     }
 }
 
+/// Makes sockets that ask for keep-alive probes notice a dead peer after 90 s instead of two hours. Database servers ask
+/// for them. They would otherwise keep the locks of a job whose last packet was lost.
+pub(crate) fn shorten_keepalive() {
+    for (name, value) in [("time", "30"), ("intvl", "10"), ("probes", "6")] {
+        let path = format!("/proc/sys/net/ipv4/tcp_keepalive_{name}");
+        if let Err(err) = fs::write(&path, value) {
+            debug!(path, %err, "cannot shorten the keep-alive time");
+        }
+    }
+}
+
 /// Accepts packets on an interface even if the route to their source is another one's.
 pub(crate) fn loosen_reverse_path_filter(interface: &str) -> Result<(), KernelError> {
     let path = format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter");

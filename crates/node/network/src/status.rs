@@ -14,7 +14,7 @@ use flynn_types::id::HostId;
 use futures_util::{StreamExt as _, stream};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::lease::Peer;
@@ -122,7 +122,7 @@ async fn well_known_status(State(shared): State<Arc<Shared>>) -> Response {
 async fn responds_to_ping(peer: Peer) -> bool {
     let address = SocketAddr::from((peer.subnet.address(), peer.status_port));
     let ping = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = flynn_tcp::connect(address).await?;
         let request = format!("GET /ping HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut status_line = [0; 12]; // `HTTP/1.1 200`

@@ -28,6 +28,8 @@ pub const JOIN_SOURCE_PORT: u16 = 1112;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TunnelPeer {
     pub address: Ipv4Addr,
+    /// Where the tunnel's packets go: `address`, or another address of the same machine.
+    pub endpoint: Ipv4Addr,
     pub public_key: Key,
     pub subnets: BTreeSet<Ipv4Net>,
 }
@@ -76,7 +78,7 @@ impl Tunnel {
             let networks = peer.subnets.iter().copied().chain([peer.address.into()]);
             flynn_wireguard::Peer {
                 public_key: peer.public_key,
-                endpoint: SocketAddrV4::new(peer.address, port),
+                endpoint: SocketAddrV4::new(peer.endpoint, port),
                 networks: networks.map(|network| (network.address(), network.prefix_len())).collect(),
             }
         };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use flynn_http::Failure;
+use flynn_network::ResetNotice;
 use flynn_types::error::ApiError;
 use flynn_types::host::{ActiveJob, metadata};
 use flynn_types::network::Connection;
@@ -22,6 +23,16 @@ pub(super) async fn list(State(host): State<Arc<Host>>) -> Result<Json<BTreeSet<
         jobs.filter_map(|(_, active)| of_job(&active)).flatten().collect()
     };
     Ok(Json(flynn_tasks::blocking(read).await.map_err(|err| ApiError::internal(err.to_string()))?))
+}
+
+/// Resets this host's ends of the connections that another host has dropped.
+pub(super) async fn reset(
+    State(host): State<Arc<Host>>,
+    flynn_http::Json(notice): flynn_http::Json<ResetNotice>,
+) -> Result<Json<()>, Failure> {
+    let network = host.network().ok_or_else(|| ApiError::unavailable("the host has no network yet"))?;
+    network.reset_connections(notice.dead_peers()).await;
+    Ok(Json(()))
 }
 
 /// Returns `None` if the job does not run.

@@ -2,6 +2,7 @@
 //! interfaces.
 
 mod attach;
+mod dead_connections;
 mod lan;
 mod leases;
 mod overlay;
