@@ -1,12 +1,14 @@
 //! `flynn-host check`.
 
+mod other_hosts;
+
 use std::process::ExitCode;
 
 use clap::Args;
-use flynn_check::Severity;
+use flynn_check::{Link, Severity};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::cluster::warn;
+use super::cluster::{host_key, warn};
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -29,6 +31,12 @@ impl Check {
         }
 
         let mut findings = daemon::check_machine(&options, true)?;
+        if options.has_run() && !self.before_install {
+            findings.extend(other_hosts::join_problems(&options, host_key()).await);
+            let links = other_hosts::links().await?;
+            links.iter().for_each(|link| warn(&format!("Link to {link}")));
+            findings.extend(links.iter().filter_map(Link::finding));
+        }
         if !self.before_install {
             // Catching Ctrl-C lets the trial, which takes a moment, remove its mounts.
             let _interrupts = signal(SignalKind::interrupt())?;

@@ -16,9 +16,11 @@ pub(super) fn connect() -> anyhow::Result<Cluster> {
     let text = std::env::var("DISCOVERD").unwrap_or_default();
     let text = if text.is_empty() || text == "none" { DEFAULT_DISCOVERD } else { &text };
     let discoverd = Discoverd::from_list(text).with_context(|| format!("invalid DISCOVERD {text:?}"))?;
+    Ok(Cluster::new(discoverd, host_key()))
+}
 
-    let host_key = std::env::var("FLYNN_HOST_AUTH_KEY").ok().filter(|key| !key.is_empty()).map(Secret::new);
-    Ok(Cluster::new(discoverd, host_key))
+pub(super) fn host_key() -> Option<Secret> {
+    std::env::var("FLYNN_HOST_AUTH_KEY").ok().filter(|key| !key.is_empty()).map(Secret::new)
 }
 
 /// Returns the registered hosts, sorted by id. Fails if there is none.

@@ -1,28 +1,40 @@
 //! Chooses the address at which other hosts reach this one.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::Context as _;
 
 use super::options::DISCOVERD_PORT;
 use super::options::{self, Options};
+use super::saved_lease::load_lease;
 
 /// Kernel's table of IPv4 routes.
 const ROUTES: &str = "/proc/net/route";
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The kernel repeats a lost packet after one second, and again after three at the latest.
+const PEER_TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// Returns `--external-ip`, else the `recorded` address or its interface's. A new host takes the one that its peers reach. Blocks.
 pub(super) fn choose(options: &Options, recorded: Option<(Ipv4Addr, Option<&str>)>) -> anyhow::Result<Ipv4Addr> {
     if let Some(ip) = options.external_ip {
         return Ok(ip);
     }
+    // An earlier start may have lacked the token, and so could not ask for the cluster's private network.
+    let is_joining = options.join_token.is_some() && !flynn_membership::has_secret(&options.state_dir());
+    if is_joining
+        && recorded.is_some()
+        && load_lease(options).is_none()
+        && let Some(ip) = towards(options)?
+    {
+        return Ok(ip);
+    }
+
     match recorded {
         Some((ip, _)) if device_of(ip).is_some() => Ok(ip),
         // DHCP has changed the address, or has not answered yet. Another network may be closed to the peers.
         Some((_, Some(device))) if nix::net::if_::if_nametoindex(device).is_ok() => address_of(device),
-        None if !options.has_run() => towards(&options::peer_ips(&options.peer_ips)?).map_or_else(of_default_route, Ok),
+        None if !options.has_run() => towards(options)?.map_or_else(of_default_route, Ok),
         _ => of_default_route(),
     }
 }
@@ -32,18 +44,30 @@ pub(super) fn device_of(ip: Ipv4Addr) -> Option<String> {
     addresses().find(|(_, own)| *own == ip).map(|(device, _)| device)
 }
 
-/// Returns this host's address among the peers, or else a private one at which a peer responds.
-fn towards(peers: &[IpAddr]) -> Option<Ipv4Addr> {
-    let listed = addresses().map(|(_, ip)| ip).find(|ip| peers.contains(&IpAddr::V4(*ip)));
-    listed.or_else(|| peers.iter().find_map(|peer| private_source(*peer).filter(|_| responds(*peer))))
-}
+/// Returns this host's address among the peers, or else one on a private network that it shares with a peer.
+fn towards(options: &Options) -> anyhow::Result<Option<Ipv4Addr>> {
+    let ipv4 = |peer| if let IpAddr::V4(ip) = peer { Some(ip) } else { None };
+    let peers: Vec<_> = options::peer_ips(&options.peer_ips)?.into_iter().filter_map(ipv4).collect();
+    if let Some((_, listed)) = addresses().find(|(_, own)| peers.contains(own)) {
+        return Ok(Some(listed));
+    }
 
-fn private_source(peer: IpAddr) -> Option<Ipv4Addr> {
-    // Connecting a UDP socket only looks up the route.
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect((peer, DISCOVERD_PORT)).ok()?;
-    let IpAddr::V4(source) = socket.local_addr().ok()?.ip() else { return None };
-    source.is_private().then_some(source)
+    for peer in &peers {
+        let source = flynn_membership::source_towards(*peer).filter(Ipv4Addr::is_private);
+        if source.is_some() && responds((*peer).into()) {
+            return Ok(source);
+        }
+    }
+
+    // The operator has named a public address, but its server may have a private one too.
+    for peer in peers.into_iter().filter(|peer| !peer.is_private()) {
+        let member = SocketAddrV4::new(peer, DISCOVERD_PORT);
+        if let Some(own) = block_on(flynn_membership::own_address_beside(member, options.join_token.clone())).flatten()
+        {
+            return Ok(Some(own));
+        }
+    }
+    Ok(None)
 }
 
 /// A refusal is a response too: the peer's daemon may start later.
@@ -55,9 +79,14 @@ pub(super) fn responds(peer: IpAddr) -> bool {
         let connection = tokio::time::timeout(PEER_TIMEOUT, connection).await;
         connection.is_ok_and(|result| result.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused))
     };
-    // Callers may be in a runtime or not.
-    let probe = || tokio::runtime::Builder::new_current_thread().enable_all().build().map(|it| it.block_on(connect));
-    std::thread::spawn(probe).join().is_ok_and(|responded| responded.unwrap_or(false))
+    block_on(connect).unwrap_or(false)
+}
+
+/// Uses a thread of its own, because callers may be in a runtime or not.
+fn block_on<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let run =
+        || tokio::runtime::Builder::new_current_thread().enable_all().build().map(|runtime| runtime.block_on(work));
+    std::thread::spawn(run).join().ok()?.ok()
 }
 
 /// Returns the global unicast addresses with their interfaces.

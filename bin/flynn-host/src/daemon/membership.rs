@@ -16,11 +16,13 @@ pub(super) async fn open(settings: &Settings) -> anyhow::Result<Arc<Membership>>
     let ipv4 = |peer: &IpAddr| if let IpAddr::V4(ip) = peer { Some(*ip) } else { None };
     let routes = flynn_check::routes().into_iter();
     let routes = routes.filter_map(|(_, route)| Ipv4Net::containing(route.addr(), route.prefix_len()));
+    let local_network = private_network(settings.external_ip, routes);
     let config = Config {
         network: settings.network_config(),
         state_dir: settings.state_dir.clone(),
         peers: settings.peers.iter().filter_map(ipv4).collect(),
-        subnet: private_subnet(settings.external_ip, routes),
+        subnet: local_network.filter(|network| !Policy::may_be_shared(*network)),
+        local_network,
         token: settings.options.join_token.clone(),
         wants_secret: !settings.options.no_encryption,
     };
@@ -40,13 +42,11 @@ pub(super) async fn run(membership: Arc<Membership>, discoverd: Discoverd, clien
     membership.run(&discoverd, &client, has_update_ended).await;
 }
 
-/// Returns the smallest private network around an address, unless strangers may be in it.
+/// Returns the smallest private network around an address.
 /// Some clouds give an interface a /32, and a route to its network.
-fn private_subnet(address: Ipv4Addr, routes: impl Iterator<Item = Ipv4Net>) -> Option<Ipv4Net> {
+fn private_network(address: Ipv4Addr, routes: impl Iterator<Item = Ipv4Net>) -> Option<Ipv4Net> {
     let around = routes.filter(|route| route.contains(address) && route.prefix_len() < 32);
-    around
-        .filter(|route| allow_list::is_private(*route) && !Policy::may_be_shared(*route))
-        .max_by_key(|route| route.prefix_len())
+    around.filter(|route| allow_list::is_private(*route)).max_by_key(|route| route.prefix_len())
 }
 
 #[cfg(test)]
@@ -62,7 +62,8 @@ mod tests {
             ("203.0.113.5", "0.0.0.0/0 203.0.113.0/24 10.0.0.0/16", None),
         ] {
             let routes = routes.split(' ').map(|route| route.parse().unwrap());
-            let subnet = super::private_subnet(address.parse().unwrap(), routes);
+            let subnet = super::private_network(address.parse().unwrap(), routes);
+            let subnet = subnet.filter(|network| !super::Policy::may_be_shared(*network));
             assert_eq!(subnet.map(String::from).as_deref(), expected, "{address}");
         }
     }

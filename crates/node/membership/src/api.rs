@@ -17,12 +17,14 @@ use flynn_types::error::{ApiError, ErrorCode, with_causes};
 
 use crate::membership::now;
 use crate::state::INVITATION_SECONDS;
-use crate::{Membership, MembershipError, NextSecret, SecretIds};
+use crate::{JoinProblem, Membership, MembershipError, NextSecret, SecretIds};
 
 /// `POST` returns a token as a JSON string.
 pub const JOIN_TOKEN_PATH: &str = "/host/join-token";
 /// `GET` returns the addresses that use this host's ports and that a secret would lock out.
 pub const OUTSIDE_CALLERS_PATH: &str = "/host/outside-callers";
+/// `GET` returns the [`JoinProblem`]s of the last minute.
+pub const JOIN_PROBLEMS_PATH: &str = "/host/join-problems";
 
 /// `GET` returns the [`SecretIds`]. `PUT` with the id of the next secret switches to that secret.
 pub const SECRET_PATH: &str = "/host/secret";
@@ -36,6 +38,7 @@ fn endpoints() -> Endpoints<Arc<Membership>> {
     Endpoints::default()
         .route(Method::POST, JOIN_TOKEN_PATH, Allow::HOST_CONTROLLERS, join_token)
         .route(Method::GET, OUTSIDE_CALLERS_PATH, Allow::HOST_CONTROLLERS, outside_callers)
+        .route(Method::GET, JOIN_PROBLEMS_PATH, Allow::HOST_CONTROLLERS, join_problems)
         .route(Method::GET, SECRET_PATH, Allow::HOST_CONTROLLERS, secret_ids)
         .route(Method::PUT, SECRET_PATH, Allow::HOST_CONTROLLERS, switch_secret)
         .route(Method::PUT, NEXT_SECRET_PATH, Allow::HOST_CONTROLLERS, prepare_secret)
@@ -79,6 +82,10 @@ async fn join_token(State(membership): State<Arc<Membership>>) -> Result<Json<St
 async fn outside_callers(State(membership): State<Arc<Membership>>) -> Json<BTreeSet<IpAddr>> {
     let state = membership.state.lock();
     Json(if state.secret.is_some() { BTreeSet::new() } else { state.outside_callers() })
+}
+
+async fn join_problems(State(membership): State<Arc<Membership>>) -> Json<Vec<JoinProblem>> {
+    Json(membership.join_problems.lock().current(now()))
 }
 
 impl From<MembershipError> for Failure {

@@ -14,10 +14,12 @@ use flynn_discoverd_client::{Client, Registration};
 use flynn_network::Leases;
 use flynn_types::discoverd::{Instance, MEMBERSHIP_SERVICE};
 use flynn_types::error::with_causes;
+use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error};
 
+use crate::join_problems::{JoinProblem, Step};
 use crate::membership::now;
 use crate::{Membership, Policy, storage};
 
@@ -26,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 /// Between the introductions of a host that has no leader.
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
+const TUNNEL_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each attempt to switch interrupts the overlay.
 const SWITCH_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Lets all hosts read who creates the secret, before that host stops answering in clear text.
@@ -48,6 +51,7 @@ impl Membership {
         tokio::join!(
             self.follow_cluster(discoverd),
             self.keep_saved(),
+            self.check_new_tunnels(),
             self.introduce_self(discoverd),
             self.keep_policy(discoverd, client, has_update_ended),
         );
@@ -62,10 +66,15 @@ impl Membership {
             if index != std::mem::replace(&mut lease_index, index) && index.is_some() {
                 self.adopt_leases(&read(&registry, flynn_network::lease::SERVICE).0);
             }
+            let (aliases, port) = (self.state.lock().cache.aliases.clone(), self.config.network.discovery_port);
+            for (alias, member) in aliases.iter() {
+                discoverd.replace_peer((alias, port).into(), (member, port).into());
+            }
+
             let nodes = &ipv4(discoverd.known_addresses()) | &self.config.peers;
             {
                 let mut state = self.state.lock();
-                state.nodes = nodes;
+                state.set_nodes(&nodes);
                 state.forget_old_guests(now());
             }
             let hosts = self.other_hosts();
@@ -93,6 +102,28 @@ impl Membership {
             subnets.entry(self.own_address()).or_insert(own);
         }
         (state.cache.subnets, state.host_ids) = (subnets, host_ids);
+        state.forget_old_aliases();
+    }
+
+    /// Reports the hosts whose request to join has passed, while the tunnel's packets do not.
+    async fn check_new_tunnels(&self) {
+        loop {
+            // The delay lets both hosts add each other to their tunnels.
+            let hosts: Vec<_> = self.state.lock().unproven.keys().copied().collect();
+            sleep(REPAIR_INTERVAL).await;
+            join_all(hosts.into_iter().map(|host| self.check_tunnel(host))).await;
+        }
+    }
+
+    async fn check_tunnel(&self, host: Ipv4Addr) {
+        let network = &self.config.network;
+        if flynn_network::is_reachable((host, network.discovery_port).into(), TUNNEL_PROBE_TIMEOUT).await {
+            self.state.lock().unproven.remove(&host);
+            self.join_problems.lock().clear(host, Step::Tunnel);
+        } else {
+            let problem = JoinProblem::silent_tunnel(host, self.endpoint(host), network.vxlan_port);
+            self.record_join_problem(host, Step::Tunnel, &problem);
+        }
     }
 
     /// Apart from the other loops, which a stalled disk must not stop.

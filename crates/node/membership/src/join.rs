@@ -11,6 +11,7 @@ use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use flynn_wireguard::Key;
 use serde::{Deserialize, Serialize};
 
+use crate::addresses::Aliases;
 use crate::rotation::History;
 use crate::secret::{ClusterSecret, JoinToken, hex_key, mac};
 use crate::state::JoinRules;
@@ -22,6 +23,12 @@ pub(crate) struct Request {
     /// The id of the cluster that the caller belongs to already.
     pub(crate) cluster: Option<String>,
     pub(crate) proof: Option<Proof>,
+    /// The caller's own address. The request may come from another one, or through NAT. Earlier releases send none.
+    #[serde(default)]
+    pub(crate) address: Option<Ipv4Addr>,
+    /// Whether the caller only looks at the cluster, and does not join at this address.
+    #[serde(default)]
+    pub(crate) is_inquiry: bool,
 }
 
 /// Shows that the caller has a token.
@@ -51,6 +58,15 @@ pub(crate) struct Welcome {
     pub(crate) hosts: BTreeSet<Ipv4Addr>,
     /// The ids and addresses of the answering host, and of those that have a subnet.
     pub(crate) host_ids: BTreeMap<String, Ipv4Addr>,
+    /// The answering host's own address. Earlier releases send neither this nor the following fields.
+    #[serde(default)]
+    pub(crate) address: Option<Ipv4Addr>,
+    /// All private addresses of the answering host.
+    #[serde(default)]
+    pub(crate) private_addresses: BTreeSet<Ipv4Addr>,
+    /// The aliases that the answering host knows.
+    #[serde(default)]
+    pub(crate) aliases: Aliases,
 }
 
 /// One side's key for one exchange.
@@ -81,7 +97,8 @@ impl Exchange {
     pub(crate) fn request(&self, own_address: Ipv4Addr, cluster: Option<String>) -> Request {
         let public_key = flynn_wireguard::public_key(self.private_key);
         let prove = |token| Proof { mac: proof_of(token, &public_key, own_address), expires_at: token.expires_at };
-        Request { public_key, cluster, proof: self.token.as_ref().map(prove) }
+        let proof = self.token.as_ref().map(prove);
+        Request { public_key, cluster, proof, address: Some(own_address), is_inquiry: false }
     }
 
     /// Returns `None` if the caller's key is invalid.
@@ -125,6 +142,9 @@ mod tests {
             rules: JoinRules::default(),
             hosts: [].into(),
             host_ids: [].into(),
+            address: None,
+            private_addresses: [].into(),
+            aliases: Aliases::default(),
         }
     }
 

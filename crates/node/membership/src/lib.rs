@@ -21,7 +21,8 @@
 //!
 //! For each member's address, routing rules send the cluster's ports into the tunnel. A connection from such an address
 //! therefore proves that the sender has the key. The firewall drops the packets that a missing route would let out in
-//! clear text. A member also sends the join request, to introduce its own address.
+//! clear text. A member also sends the join request, to introduce its own address. The answer names the other host's
+//! own address, so an operator may name any address of that host (`addresses`).
 //!
 //! The node that creates a Raft cluster creates the secret first. In a cluster of an earlier release, one host creates
 //! the secret once all hosts have agreed, and the other hosts ask that host.
@@ -30,10 +31,13 @@
 
 #![forbid(unsafe_code)]
 
+mod addresses;
 pub mod api;
+mod asking;
 mod client;
 mod driver;
 mod join;
+mod join_problems;
 mod membership;
 mod policy;
 mod rotation;
@@ -41,7 +45,9 @@ mod secret;
 mod state;
 mod storage;
 
-pub use client::{connect_as_stranger, hosts_of};
+pub use addresses::source_towards;
+pub use client::{connect_as_stranger, hosts_of, own_address_beside};
+pub use join_problems::JoinProblem;
 pub use membership::{Config, Membership, MembershipError};
 pub use policy::Policy;
 pub use rotation::{NextSecret, SecretIds};

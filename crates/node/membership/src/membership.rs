@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use flynn_discoverd::Admission;
@@ -11,15 +11,14 @@ use flynn_network::{Ipv4Net, KernelError, Tunnel, TunnelPeer};
 use flynn_types::error::{ApiError, ErrorCode, with_causes};
 use flynn_types::secret::Secret;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-use crate::client::{self, Answer, Refusal};
 use crate::join::{Exchange, Request, Welcome};
+use crate::join_problems::{JoinProblem, JoinProblems, Step};
 use crate::secret::ClusterSecret;
 use crate::state::{INVITATION_SECONDS, JoinRules, State};
-use crate::{JoinToken, storage};
+use crate::{JoinToken, addresses, storage};
 
 pub struct Config {
     pub network: flynn_network::Config,
@@ -28,6 +27,8 @@ pub struct Config {
     pub peers: BTreeSet<Ipv4Addr>,
     /// The private subnet of this host's address. If this host creates the secret, others may join from there.
     pub subnet: Option<Ipv4Net>,
+    /// The private network of this host's address, however wide. The tunnel prefers the addresses that members have there.
+    pub local_network: Option<Ipv4Net>,
     pub token: Option<JoinToken>,
     /// If not, this host neither creates a secret nor agrees to one. It still joins a cluster that has one.
     pub wants_secret: bool,
@@ -56,7 +57,8 @@ pub struct Membership {
     pub(crate) joining: tokio::sync::Mutex<()>,
     /// Locked while the secret is written.
     pub(crate) saving: tokio::sync::Mutex<()>,
-    left_behind: tokio::sync::Notify,
+    pub(crate) left_behind: tokio::sync::Notify,
+    pub(crate) join_problems: Mutex<JoinProblems>,
     /// The last problem of each source, so that retries do not fill the log.
     problems: Mutex<BTreeMap<String, String>>,
 }
@@ -75,7 +77,7 @@ impl Membership {
         if state.rotation.next == state.secret {
             state.rotation.next = None;
         }
-        state.nodes.clone_from(&config.peers);
+        state.set_nodes(&config.peers);
         let tunnel = (Tunnel::new(config.network.clone())?, BTreeMap::new()).into();
         let membership = Self {
             config,
@@ -84,6 +86,7 @@ impl Membership {
             joining: ().into(),
             saving: ().into(),
             left_behind: tokio::sync::Notify::new(),
+            join_problems: Mutex::default(),
             problems: Mutex::default(),
         };
         membership.repair_tunnel().await;
@@ -121,6 +124,17 @@ impl Membership {
         hosts
     }
 
+    /// Returns the address to which packets for a member go.
+    pub(crate) fn endpoint(&self, member: Ipv4Addr) -> Ipv4Addr {
+        self.state.lock().cache.aliases.endpoint(member, self.config.local_network)
+    }
+
+    pub(crate) fn record_join_problem(&self, host: Ipv4Addr, step: Step, problem: &JoinProblem) {
+        if self.join_problems.lock().record(host, step, problem, now()) {
+            error!(remedy = problem.remedy, "{}", problem.problem);
+        }
+    }
+
     /// Logs a problem unless it is the last one of its source.
     pub(crate) fn report(&self, source: &str, problem: Option<String>) {
         let mut problems = self.problems.lock();
@@ -150,7 +164,7 @@ impl Membership {
             let private_key = secret.tunnel_key(address);
             let public_key = cached.remove(&private_key).unwrap_or_else(|| flynn_wireguard::public_key(private_key));
             public_keys.insert(private_key, public_key);
-            peers.push(TunnelPeer { address, public_key, subnets });
+            peers.push(TunnelPeer { address, endpoint: self.endpoint(address), public_key, subnets });
         }
         Ok(tunnel.reconcile(secret.tunnel_key(self.own_address()), &peers).await?)
     }
@@ -184,7 +198,7 @@ impl Membership {
         Ok(())
     }
 
-    fn take_secret(&self, secret: ClusterSecret) {
+    pub(crate) fn take_secret(&self, secret: ClusterSecret) {
         let mut state = self.state.lock();
         state.secret = Some(secret);
         info!("this host has the cluster's secret: traffic between hosts is encrypted");
@@ -193,74 +207,9 @@ impl Membership {
         }
     }
 
-    /// Asks these hosts for the secret, or introduces this host to them if it has it. Returns those that have a
-    /// secret. Hold `joining`.
-    pub(crate) async fn ask(&self, hosts: BTreeSet<Ipv4Addr>, cluster: Option<String>) -> BTreeSet<Ipv4Addr> {
-        let own_secret = self.secret();
-        let token = own_secret.as_ref().map(ClusterSecret::member_token).or_else(|| self.config.token.clone());
-        let requests = hosts.into_iter().map(|host| {
-            let to = SocketAddrV4::new(host, self.config.network.discovery_port);
-            let answer = client::ask(self.own_address(), to, token.clone(), cluster.clone());
-            async move { (host, answer.await) }
-        });
-        let (mut requests, mut answers) = (requests.collect::<FuturesUnordered<_>>(), BTreeSet::new());
-        let mut refusals = Vec::new();
-        while let Some((host, answer)) = requests.next().await {
-            match answer {
-                Answer::Nothing => {}
-                Answer::Refused(refusal) => {
-                    refusals.push((host, refusal));
-                    answers.insert(host);
-                }
-                Answer::Welcome(welcome) => {
-                    answers.insert(host);
-                    self.accept_welcome(host, *welcome).await;
-                    if own_secret.is_none() {
-                        break;
-                    }
-                }
-            }
-        }
-        drop(requests);
-        for (host, refusal) in refusals {
-            self.accept_refusal(host, refusal, cluster.clone()).await;
-        }
-        answers
-    }
-
-    async fn accept_refusal(&self, from: Ipv4Addr, refusal: Refusal, cluster: Option<String>) {
-        let notices = refusal.recovery_notices.unwrap_or_default();
-        if self.secret().is_some_and(|secret| notices.contains(&secret.recovery_notice())) {
-            warn!(%from, "the cluster was recovered without this host");
-            return self.left_behind.notify_one();
-        }
-
-        self.report(&format!("{from} does not let this host join"), Some(refusal.message));
-        let followed = self.catch_up_with(from, cluster).await;
-        self.report("cannot change to the cluster's new secret", followed.err().map(|err| with_causes(&err)));
-    }
-
     /// Waits until another host proves that the cluster was recovered without this one.
     pub async fn wait_until_left_behind(&self) {
         self.left_behind.notified().await;
-    }
-
-    async fn accept_welcome(&self, from: Ipv4Addr, Welcome { secret, history, rules, hosts, .. }: Welcome) {
-        let is_new = {
-            let mut state = self.state.lock();
-            hosts.into_iter().for_each(|host| state.add_guest(host, now()));
-            if state.secret.is_none() {
-                state.cache.rules = rules;
-                state.rotation.history = history;
-            }
-            state.cache.rules.invited.retain(|host| ![from, self.own_address()].contains(host));
-            state.secret.is_none()
-        };
-        if is_new {
-            // The driver saves it. A full disk must not keep a host out of the tunnel.
-            self.take_secret(secret);
-            self.repair_tunnel().await;
-        }
     }
 
     async fn welcome(
@@ -275,30 +224,69 @@ impl Membership {
         if cluster.zip(request.cluster.as_ref()).is_some_and(|(own, theirs)| own != *theirs) {
             return Err(ApiError::new(ErrorCode::ObjectExists, "the caller belongs to another cluster"));
         }
-        let (token, welcome, is_new) = {
+        let address = request.address.unwrap_or(caller);
+        let token = self.admit_request(&secret, caller, &request)?;
+
+        let mut private_addresses = addresses::private_addresses();
+        let (welcome, is_new) = {
             let mut state = self.state.lock();
-            let token = state.check_join(&secret, caller, &request, now());
-            let history = state.rotation.history.clone();
-            let token = token.map_err(|refusal| {
-                ApiError::new(ErrorCode::Forbidden, refusal.to_string())
-                    .with_detail(serde_json::json!(history.recovery_notices))
-            })?;
-            if token.is_some() {
-                state.cache.rules.invited.remove(&caller);
+            let is_new = !request.is_inquiry && !state.hosts().contains_key(&address);
+            if !request.is_inquiry {
+                if token.is_some() {
+                    state.cache.rules.invited.retain(|host| ![caller, address].contains(host));
+                }
+                state.add_alias(address, address);
+                state.add_guest(address, now());
+                state.expect_in_tunnel(address, now());
             }
-            let is_new = !state.hosts().contains_key(&caller);
-            state.add_guest(caller, now());
-            let (rules, mut host_ids) = (state.cache.rules.clone(), state.host_ids.clone());
+
+            private_addresses.retain(|own| !state.cache.subnets.values().flatten().any(|subnet| subnet.contains(*own)));
+            let mut host_ids = state.host_ids.clone();
             host_ids.insert(self.config.network.host_id.to_string(), self.own_address());
-            (token, Welcome { secret, history, rules, hosts: state.established_hosts(), host_ids }, is_new)
+            let welcome = Welcome {
+                secret,
+                history: state.rotation.history.clone(),
+                rules: state.cache.rules.clone(),
+                hosts: state.established_hosts(),
+                host_ids,
+                address: Some(self.own_address()),
+                private_addresses,
+                aliases: state.cache.aliases.clone(),
+            };
+            (welcome, is_new)
         };
         if is_new {
-            info!(address = %caller, has_token = token.is_some(), "a host joins");
+            info!(%address, has_token = token.is_some(), "a host joins");
             // The caller's first handshake follows the answer at once.
             self.repair_tunnel().await;
         }
         let response = Exchange::new(token).respond(&request, &welcome).ok_or_else(ApiError::syntax)?;
         serde_json::to_value(response).map_err(|err| ApiError::internal(err.to_string()))
+    }
+
+    /// Returns the caller's token, if it has one. A refusal is recorded for this host's operator too.
+    fn admit_request(
+        &self,
+        secret: &ClusterSecret,
+        caller: Ipv4Addr,
+        request: &Request,
+    ) -> Result<Option<JoinToken>, ApiError> {
+        let decision = self.state.lock().check_join(secret, caller, request, now());
+        match decision {
+            Ok(token) => {
+                self.join_problems.lock().clear(caller, Step::Admission);
+                Ok(token)
+            }
+            Err(refusal) => {
+                self.record_join_problem(
+                    caller,
+                    Step::Admission,
+                    &JoinProblem::refusal_of(caller, refusal.to_string()),
+                );
+                let notices = serde_json::json!(self.state.lock().rotation.history.recovery_notices);
+                Err(ApiError::new(ErrorCode::Forbidden, refusal.to_string()).with_detail(notices))
+            }
+        }
     }
 
     /// Creates the secret of a new cluster, unless a peer has one: this host must then join that peer's cluster.

@@ -121,7 +121,7 @@ impl Membership {
     /// Follows a host that has refused this host's secret, if that host has a later one and this host may have it.
     pub(crate) async fn catch_up_with(&self, host: Ipv4Addr, cluster: Option<String>) -> Result<(), MembershipError> {
         let Some(own) = self.secret() else { return Ok(()) };
-        let address = SocketAddrV4::new(host, self.config.network.discovery_port);
+        let address = SocketAddrV4::new(self.endpoint(host), self.config.network.discovery_port);
         let tokens: [Option<JoinToken>; 2] =
             [self.rotation().next.as_ref().map(ClusterSecret::member_token), self.config.token.clone()];
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use flynn_network::{Ipv4Net, JOIN_SOURCE_PORT};
 use serde::{Deserialize, Serialize};
 
+use crate::addresses::Aliases;
 use crate::join::Request;
 use crate::rotation::Rotation;
 use crate::secret::{ClusterSecret, JoinToken};
@@ -35,6 +36,8 @@ pub(crate) struct Cache {
     pub(crate) rules: JoinRules,
     /// By the address of their host.
     pub(crate) subnets: BTreeMap<Ipv4Addr, BTreeSet<Ipv4Net>>,
+    #[serde(skip_serializing_if = "Aliases::is_empty")]
+    pub(crate) aliases: Aliases,
 }
 
 #[derive(Default)]
@@ -45,10 +48,12 @@ pub(crate) struct State {
     pub(crate) expects_secret: bool,
     pub(crate) cache: Cache,
     pub(crate) host_ids: BTreeMap<String, Ipv4Addr>,
-    /// The addresses that discovery talks to.
-    pub(crate) nodes: BTreeSet<Ipv4Addr>,
+    /// The addresses that discovery talks to. None is an alias, because the tunnel does not guard those.
+    nodes: BTreeSet<Ipv4Addr>,
     /// Hosts that discovery may not know yet, with the time when they were last heard of.
     guests: BTreeMap<Ipv4Addr, i64>,
+    /// The hosts that have not answered through the tunnel since their last request or welcome, with the time of that.
+    pub(crate) unproven: BTreeMap<Ipv4Addr, i64>,
     /// The list of `flynn-host allow`.
     pub(crate) allowed: BTreeSet<Ipv4Net>,
     /// The addresses that have used the ports while there was no secret.
@@ -85,14 +90,43 @@ impl State {
         hosts
     }
 
+    pub(crate) fn set_nodes(&mut self, nodes: &BTreeSet<Ipv4Addr>) {
+        self.nodes = nodes.iter().map(|node| self.cache.aliases.resolve(*node)).collect();
+    }
+
+    /// Records that `member` has answered at `address`.
+    pub(crate) fn add_alias(&mut self, address: Ipv4Addr, member: Ipv4Addr) {
+        self.cache.aliases.record(address, member);
+        if address != member {
+            self.guests.remove(&address);
+            self.set_nodes(&self.nodes.clone());
+        }
+    }
+
+    /// Forgets the aliases of former members, and those that have become a member's own address.
+    pub(crate) fn forget_old_aliases(&mut self) {
+        let Cache { aliases, subnets, .. } = &mut self.cache;
+        aliases.retain(|alias, member| {
+            !subnets.contains_key(&alias) && (subnets.contains_key(&member) || self.guests.contains_key(&member))
+        });
+    }
+
     pub(crate) fn add_guest(&mut self, address: Ipv4Addr, now: i64) {
         if self.guests.len() < MAX_ADDRESSES {
-            self.guests.insert(address, now);
+            self.guests.insert(self.cache.aliases.resolve(address), now);
+        }
+    }
+
+    pub(crate) fn expect_in_tunnel(&mut self, address: Ipv4Addr, now: i64) {
+        if self.unproven.len() < MAX_ADDRESSES {
+            self.unproven.insert(address, now);
         }
     }
 
     pub(crate) fn forget_old_guests(&mut self, now: i64) {
-        self.guests.retain(|_, heard_at| now.abs_diff(*heard_at) < GUEST_SECONDS.unsigned_abs());
+        for hosts in [&mut self.guests, &mut self.unproven] {
+            hosts.retain(|_, heard_at| now.abs_diff(*heard_at) < GUEST_SECONDS.unsigned_abs());
+        }
     }
 
     /// Whether a client may use this host's ports. `local` is the address that it has connected to.
@@ -128,7 +162,8 @@ impl State {
         self.callers.iter().copied().filter(|ip| !self.is_known(*ip, true)).collect()
     }
 
-    /// Returns the token with which to encrypt the answer, if the caller has one.
+    /// Returns the token with which to encrypt the answer, if the caller has one. `caller` is the address that the request
+    /// came from, which decides without a token. A token is bound to the address that the request names.
     pub(crate) fn check_join(
         &self,
         secret: &ClusterSecret,
@@ -137,7 +172,7 @@ impl State {
         now: i64,
     ) -> Result<Option<JoinToken>, Refusal> {
         if request.proof.is_some() {
-            let token = request.token(secret, caller).ok_or(Refusal::WrongToken)?;
+            let token = request.token(secret, request.address.unwrap_or(caller)).ok_or(Refusal::WrongToken)?;
             return if now < token.expires_at { Ok(Some(token)) } else { Err(Refusal::ExpiredToken) };
         }
         let JoinRules { networks, invited, invited_until } = &self.cache.rules;
@@ -166,7 +201,10 @@ mod tests {
             invited_until: 100,
         };
         let subnets = [(ip("10.0.0.2"), ["10.213.7.0/24".parse().unwrap()].into())].into();
-        State { allowed: [ip("198.51.100.1").into()].into(), ..State::new(secret, Cache { rules, subnets }, false) }
+        State {
+            allowed: [ip("198.51.100.1").into()].into(),
+            ..State::new(secret, Cache { rules, subnets, ..Cache::default() }, false)
+        }
     }
 
     #[test]
@@ -188,6 +226,29 @@ mod tests {
             let request = Exchange::new(token).request(ip(caller), None);
             assert_eq!(state.check_join(&secret, ip(caller), &request, now).map(drop), expected, "{caller} at {now}");
         }
+    }
+
+    #[test]
+    fn behind_nat_only_a_token_vouches_for_a_hosts_own_address() {
+        let secret = ClusterSecret::generate();
+        let (state, gateway) = (state(Some(secret.clone())), ip("198.51.100.9"));
+        for (token, expected) in [(Some(secret.token(50)), Ok(())), (None, Err(Refusal::WrongNetwork(gateway)))] {
+            let request = Exchange::new(token).request(ip("10.0.0.9"), None);
+            assert_eq!(state.check_join(&secret, gateway, &request, 0).map(drop), expected);
+        }
+    }
+
+    #[test]
+    fn an_alias_does_not_count_as_a_member() {
+        let mut state = state(Some(ClusterSecret::generate()));
+        let (alias, member) = (ip("10.0.0.7"), ip("203.0.113.7"));
+        state.set_nodes(&[alias].into());
+        state.add_guest(alias, 0);
+
+        state.add_alias(alias, member);
+
+        let admits = |address| state.admit((address, 40000).into(), ip("10.0.0.1").into());
+        assert_eq!([alias, member].map(admits), [false, true]);
     }
 
     #[test]
