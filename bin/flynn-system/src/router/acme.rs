@@ -276,20 +276,8 @@ mod tests {
     ) -> anyhow::Result<Option<AcmeStorage>> {
         let options = Command::try_parse_from(["router"].iter().chain(arguments))?.options;
         let port = |tls: &bool| flynn_router::HttpPort { port: 0, tls: *tls, default: true };
-        let router = flynn_router::Settings {
-            listen: None,
-            listen_tcp: None,
-            http: tls.iter().map(port).collect(),
-            api: None,
-            proxy_protocol: false,
-            trusted_proxies: Vec::new(),
-            cookie_key: flynn_router::CookieKey::random(),
-            default_certificate: None,
-            unavailable_page: None,
-            workers: 1,
-            access_log: false,
-            limits: flynn_router::Limits::default(),
-        };
+        let defaults = flynn_router::Settings::new(flynn_router::CookieKey::random());
+        let router = flynn_router::Settings { http: tls.iter().map(port).collect(), ..defaults };
         let variable =
             |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
         options.automatic(&variable, &router, in_cluster)

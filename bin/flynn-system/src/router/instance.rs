@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use flynn_acme::Engine;
-use flynn_discoverd_client::{Client, Registration};
+use flynn_discoverd_client::Client;
 use flynn_handover::Control;
 use flynn_router::source::discoverd;
-use flynn_router::{Page, PredecessorRequests, Router, RunningRouter, Settings, Sockets};
+use flynn_router::{Page, PredecessorRequests, PrivateClients, Router, RunningRouter, Settings, Sockets};
 use flynn_telemetry::Metrics;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::acme::{self, Certificates};
-use super::{Options, Vars, registration, route_source};
+use super::registration::Registrations;
+use super::{Options, Vars, cluster_networks, route_source};
 
 /// How long start-up waits for the backends of all services. Without them, a lone router would respond with 503 anyway.
 const BACKENDS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,7 +26,8 @@ pub(super) struct Instance {
     /// Orders automatic certificates.
     engine: Option<Engine>,
     discovery: Option<Client>,
-    registrations: Vec<Registration>,
+    private_clients: Arc<PrivateClients>,
+    registrations: Option<Registrations>,
 }
 
 /// The configuration of every router instance in this process.
@@ -55,11 +57,13 @@ impl Instance {
         if let Some(predecessor) = predecessor {
             router.set_predecessor(predecessor);
         }
+        let private_clients = router.private_clients();
         let mut sources = JoinSet::new();
         let servers = (setup.vars)("DISCOVERD");
         let discovery = servers.map(|servers| Client::from_list(&servers).context("read DISCOVERD")).transpose()?;
         if let Some(client) = &discovery {
             sources.spawn(discoverd::follow(client.clone(), router.routed_services(), router.changes()));
+            sources.spawn(cluster_networks::follow(client.clone(), Arc::clone(&private_clients)));
         }
         let source = setup.options.routes.source(setup.vars)?;
         let endpoints = source.endpoints(discovery.as_ref(), &mut sources);
@@ -89,13 +93,13 @@ impl Instance {
         for (address, kind) in serving.addresses().iter().zip(kinds) {
             info!(%address, kind, "listening");
         }
-        Ok(Self { serving, sources, engine, discovery, registrations: Vec::new() })
+        Ok(Self { serving, sources, engine, discovery, private_clients, registrations: None })
     }
 
     /// Registers the router in discoverd, now that it has its routes.
     pub(super) fn register(&mut self, vars: Vars<'_>) {
         if let Some(client) = &self.discovery {
-            self.registrations = registration::register(client, &self.serving, vars);
+            self.registrations = Registrations::start(client, &self.serving, self.private_clients.doubtful(), vars);
         }
     }
 
@@ -111,7 +115,9 @@ impl Instance {
 
     /// Deregisters, drains and stops the router.
     pub(super) async fn shut_down(mut self) {
-        futures_util::future::join_all(self.registrations.into_iter().map(Registration::deregister)).await;
+        if let Some(registrations) = self.registrations {
+            registrations.deregister().await;
+        }
         if let Some(engine) = self.engine {
             // Release the lease first, so that another router can order during the drain.
             engine.stop().await;

@@ -21,6 +21,7 @@
 //! A watchdog thread checks the heartbeats of the workers, and triggers a replacement when a worker stalls.
 
 mod acme;
+mod cluster_networks;
 mod instance;
 mod lifetime;
 mod options;

@@ -100,7 +100,8 @@ impl Options {
                 (None, None) => 5000,
             }),
             proxy_protocol: vars("PROXY_PROTOCOL").is_some_and(|text| text == "true"),
-            trusted_proxies: trusted_proxies(vars)?,
+            trusted_proxies: networks(vars, "TRUSTED_PROXIES")?.unwrap_or_default(),
+            private_clients: networks(vars, "PRIVATE_CLIENTS")?,
             cookie_key: CookieKey::from_base64(&vars("COOKIE_KEY").unwrap_or_default())?,
             default_certificate: self.default_certificate(vars)?,
             unavailable_page: None,
@@ -160,14 +161,16 @@ impl Options {
     }
 }
 
-/// Parses a comma-separated list of networks and addresses.
-fn trusted_proxies(vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Vec<IpNet>> {
-    let list = vars("TRUSTED_PROXIES").unwrap_or_default();
-    let network = |text: &str| {
-        let one = text.parse::<IpAddr>().map(IpNet::from);
-        one.or_else(|_| text.parse()).with_context(|| format!("TRUSTED_PROXIES has {text:?}, which is not a network"))
-    };
-    list.split(',').map(str::trim).filter(|text| !text.is_empty()).map(network).collect()
+/// Parses a comma-separated list of networks and addresses, or the word `none`. Returns `None` if the variable is not set.
+fn networks(vars: &impl Fn(&str) -> Option<String>, name: &str) -> anyhow::Result<Option<Vec<IpNet>>> {
+    let Some(list) = vars(name) else { return Ok(None) };
+
+    let mut networks = Vec::new();
+    for text in list.split(',').map(str::trim).filter(|text| !["", "none"].contains(text)) {
+        let network = text.parse::<IpAddr>().map(IpNet::from).or_else(|_| text.parse());
+        networks.push(network.with_context(|| format!("{name} has {text:?}, which is not a network"))?);
+    }
+    Ok(Some(networks))
 }
 
 fn number(name: &str, text: &str) -> anyhow::Result<u16> {
@@ -219,6 +222,7 @@ mod tests {
             ("LISTEN_IP", "x"),
             ("PORT", "x"),
             ("TRUSTED_PROXIES", "10.0.0.0/8,x"),
+            ("PRIVATE_CLIENTS", "all"),
         ] {
             assert!(error(&[(name, value)]).contains(name), "{name}={value}");
         }

@@ -135,7 +135,12 @@ async fn negotiate_and_serve(
         Some(true) => ForwardedPolicy::Trust,
         Some(false) => ForwardedPolicy::Replace,
     };
-    let origin = Rc::new(Origin { via: via(peer, port, policy), peer, port_key: port.key() });
+    let origin = Rc::new(Origin {
+        via: via(peer, port, policy),
+        peer,
+        port_key: port.key(),
+        is_from_proxy_header: source.is_some(),
+    });
     let Some(acceptor) = acceptor else {
         serve(worker, stream, origin, false).await;
         return Ok(());

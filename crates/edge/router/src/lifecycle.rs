@@ -24,6 +24,7 @@ use crate::guard::ConnectionLimiter;
 use crate::listening_sockets::Sockets;
 use crate::metrics::RouterMetrics;
 use crate::predecessor_requests::PredecessorRequests;
+use crate::private_clients::PrivateClients;
 use crate::settings::Settings;
 use crate::shared_state::{Drain, Shared, Snapshot};
 use crate::snapshot_builder::{SnapshotBuilder, Watchers};
@@ -69,6 +70,7 @@ impl Router {
             events: Events::new(),
             limiter: ConnectionLimiter::new(),
             platform_api: Default::default(),
+            private_clients: Arc::default(),
             controller_status: Arc::default(),
             drain: OnceLock::new(),
             https_port: OnceLock::new(),
@@ -89,6 +91,11 @@ impl Router {
     /// Returns the controller connection status, which a source updates and the status endpoint reports.
     pub fn controller_status(&self) -> Arc<ControllerStatus> {
         Arc::clone(&self.shared.controller_status)
+    }
+
+    /// Returns the router's knowledge about private addresses, to which a source adds those of the cluster.
+    pub fn private_clients(&self) -> Arc<PrivateClients> {
+        Arc::clone(&self.shared.private_clients)
     }
 
     /// The services that routes name, for a source of backends.
@@ -342,20 +349,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_found_its_route_before_a_change_still_finds_a_backend() {
-        let settings = Settings {
-            listen: None,
-            listen_tcp: None,
-            http: Vec::new(),
-            api: None,
-            proxy_protocol: false,
-            trusted_proxies: Vec::new(),
-            cookie_key: CookieKey::random(),
-            default_certificate: None,
-            unavailable_page: None,
-            workers: 1,
-            access_log: false,
-            limits: Limits::default(),
-        };
+        let settings = Settings::new(CookieKey::random());
         let router = Router::new(settings, &Metrics::new("test"));
         router.changes().send(route_to("old")).await.unwrap();
         router.wait_until_synced().await;

@@ -12,7 +12,7 @@ use crate::tls::DefaultCertificate;
 /// Timeouts and size limits.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Timeout for connecting to a backend.
+    /// Timeout for connecting to a backend. A request that has no other backend waits three times as long.
     pub dial: Duration,
     /// Timeout for the response head, counted from when the backend last consumed part of the request.
     pub response_head: Duration,
@@ -118,6 +118,8 @@ pub struct Settings {
     /// Load balancers in front of the router. If any are set, only they may send a PROXY header or `X-Forwarded-*`
     /// headers; those headers from other clients are replaced. They are exempt from the per-client connection limit.
     pub trusted_proxies: Vec<IpNet>,
+    /// The private networks whose addresses are clients, and not load balancers. See [`crate::PrivateClients`] for `None`.
+    pub private_clients: Option<Vec<IpNet>>,
     pub cookie_key: CookieKey,
     pub default_certificate: Option<DefaultCertificate>,
     /// The custom 503 page.
@@ -129,7 +131,33 @@ pub struct Settings {
     pub limits: Limits,
 }
 
+impl Limits {
+    /// Returns the timeout for a connection. A backend on a host that stalls for a moment is still better than an error.
+    pub(crate) fn dial_timeout(&self, is_only_backend: bool) -> Duration {
+        if is_only_backend { self.dial * 3 } else { self.dial }
+    }
+}
+
 impl Settings {
+    /// Returns the settings of a router with one worker, and without ports.
+    pub fn new(cookie_key: CookieKey) -> Self {
+        Self {
+            listen: None,
+            listen_tcp: None,
+            http: Vec::new(),
+            api: None,
+            proxy_protocol: false,
+            trusted_proxies: Vec::new(),
+            private_clients: None,
+            cookie_key,
+            default_certificate: None,
+            unavailable_page: None,
+            workers: 1,
+            access_log: false,
+            limits: Limits::default(),
+        }
+    }
+
     /// Whether the address is a trusted proxy's, or `None` if no proxies are configured.
     pub(crate) fn is_trusted(&self, address: IpAddr) -> Option<bool> {
         let address = address.to_canonical();

@@ -11,6 +11,7 @@ use crate::event_stream::Events;
 use crate::guard::ConnectionLimiter;
 use crate::http::platform_api::PlatformApiGuard;
 use crate::metrics::RouterMetrics;
+use crate::private_clients::PrivateClients;
 use crate::settings::Settings;
 use crate::source::controller::ControllerStatus;
 use crate::table::Table;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) events: Arc<Events>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) platform_api: PlatformApiGuard,
+    pub(crate) private_clients: Arc<PrivateClients>,
     /// Used only if routes come from the controller.
     pub(crate) controller_status: Arc<ControllerStatus>,
     /// Set before `draining` is cancelled.

@@ -115,7 +115,8 @@ async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, Monitor
     loop {
         let in_flight = route.service.choose(route.leader, None, &tried)?;
         let backend = Arc::clone(&in_flight.0);
-        match dial(backend.address, shared.settings.limits.dial).await {
+        let is_only_backend = tried.is_empty() && !route.service.has_other_healthy(route.leader, &tried, backend.id);
+        match dial(backend.address, shared.settings.limits.dial_timeout(is_only_backend)).await {
             Ok(stream) => {
                 backend.record_success();
                 return Some((in_flight, monitored(stream)));

@@ -66,6 +66,9 @@ impl OldApp {
         app_state.resources.retain(|it| !self.env.contains_key(&format!("FLYNN_{}", it.provider.name.to_uppercase())));
         app_state.app.id.clone_from(&self.id);
         app_state.release.app_id = self.id;
+        // A router of an earlier release has trusted every private address. As after an update, its clients keep working, and
+        // the status asks for a list.
+        app_state.release.env.retain(|name, value| name != "PRIVATE_CLIENTS" || value != "none");
         // These describe the new cluster's hosts and images.
         let is_new = |name: &str| ["SINGLETON", "TELEMETRY_CLUSTER_ID"].contains(&name) || name.contains("_IMAGE_");
         // Components of earlier releases held the cluster's key.

@@ -25,6 +25,8 @@ use crate::{Lifecycle, LifecycleError};
 use records::Records;
 use tasks::TaskRow;
 
+const ROUTER_SERVICE: &str = "router-http";
+
 /// The controller reads its JSON as a `flynn_types::report::ClusterReport`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
@@ -117,6 +119,7 @@ impl Lifecycle {
         let update = self.cluster.running_update().await?;
         report.activities.extend(update.map(|update| format!("update to {}: {}", update.version, update.progress)));
         report.warn_of_membership(&Policy::read(&self.cluster.discoverd).await?);
+        report.warn_of_doubtful_addresses(&self.cluster.discoverd.instances(ROUTER_SERVICE).await.unwrap_or_default());
 
         match database {
             Ok(database) => report.warn_of_database(&database),

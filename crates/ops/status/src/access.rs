@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use flynn_http::Authorization;
+use flynn_http::{Authorization, SHARED_ADDRESS_HEADER};
 use flynn_types::secret::Secret;
 use http::HeaderMap;
 use ipnet::IpNet;
@@ -33,10 +33,11 @@ impl Access {
         Self { key, private: PRIVATE.iter().filter_map(|network| network.parse().ok()).collect() }
     }
 
-    /// Whether a request is allowed. Routers append the client's address to `X-Forwarded-For`.
+    /// Whether a request is allowed. Routers append the client's address to `X-Forwarded-For`, and mark the address
+    /// of a load balancer.
     pub(crate) fn allows(&self, peer: IpAddr, headers: &HeaderMap, query: Option<&str>) -> bool {
         let Some(key) = &self.key else { return true };
-        let Some(address) = client(peer, headers) else {
+        let Some(address) = client(peer, headers).filter(|_| !headers.contains_key(SHARED_ADDRESS_HEADER)) else {
             return key_of(headers, query).is_some_and(|provided| constant_time_eq(&provided, key.expose()));
         };
         self.private.iter().any(|network| network.contains(&address))

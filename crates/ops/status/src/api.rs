@@ -27,6 +27,7 @@ use crate::components::{COMPONENTS, Component};
 use crate::probe;
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+const KEY_REQUIRED: &str = "Send the STATUS_KEY, or add your private network to the router's PRIVATE_CLIENTS.\n";
 
 /// The service's settings.
 #[derive(Clone, Debug)]
@@ -103,7 +104,7 @@ async fn handle(
                 let page = Page::of(&request);
                 shared.respond(page).await
             } else {
-                StatusCode::UNAUTHORIZED.into_response()
+                (StatusCode::UNAUTHORIZED, KEY_REQUIRED).into_response()
             }
         }
         Method::OPTIONS => preflight(),

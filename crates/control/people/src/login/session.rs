@@ -5,6 +5,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::{Extension, Json};
 use flynn_core::{ApiState, audit, routes};
+use flynn_http::SHARED_ADDRESS_HEADER;
 use flynn_store as store;
 use flynn_store::token::{Kind, NewToken};
 use flynn_store::user::Account;
@@ -19,7 +20,7 @@ use super::cookies::{self, NewCookies};
 use super::pages;
 use super::password::{self, unauthorized};
 use super::request::{Origin, record};
-use super::throttle::Attempt;
+use super::throttle::{self, Attempt};
 use crate::email::normalize_email;
 
 /// The account of the request's cookie.
@@ -97,12 +98,19 @@ pub(super) async fn log_in(
     audit::with(|draft| draft.entry.actor.clone_from(&account.user.email));
 
     let device = store::token::find(&mut sql, Kind::Device, &cookies::get(&headers, cookies::DEVICE)).await?;
-    let attempt = match device.filter(|device| device.email == email) {
+    let device = device.filter(|device| device.email == email);
+    let is_behind_balancer = device.is_none() && headers.contains_key(SHARED_ADDRESS_HEADER);
+    let attempt = match device {
         Some(device) => Attempt::of_subject(&mut sql, format!("device {}", device.id)).await?,
+        None if is_behind_balancer => Attempt::behind_balancer(&mut sql, &email).await?,
         None => Attempt::of_stranger(&mut sql, &email).await?,
     };
     drop(sql);
-    if !password::matches(&account, sent.password).await? {
+
+    let turn = if is_behind_balancer { Some(throttle::BEHIND_BALANCER.acquire().await) } else { None };
+    let is_right = password::matches(&account, sent.password).await?;
+    drop(turn);
+    if !is_right {
         return Err(unauthorized("the address or the password is wrong"));
     }
     attempt.succeed(&mut *api.sql().await?).await?;

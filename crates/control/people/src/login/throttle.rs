@@ -3,6 +3,9 @@
 //! Each attempt counts as a failure before it is checked, so parallel requests gain nothing. After some free attempts, the
 //! pause doubles with each failure. A stranger cannot lock anybody out: an address that has not failed always gets an attempt,
 //! and a browser in which the person has logged in before counts only its own failures.
+//!
+//! Behind a load balancer that hides their addresses, strangers cannot be told apart. Their failures then count against the
+//! account alone, so they pause only the new browsers of the account that they guess at.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -10,6 +13,7 @@ use flynn_core::audit;
 use flynn_store::Result;
 use flynn_types::error::{ApiError, ErrorCode};
 use sqlx::PgConnection;
+use tokio::sync::Semaphore;
 
 const FREE_ATTEMPTS: i32 = 5;
 /// Across all accounts. An office shares one address.
@@ -17,6 +21,10 @@ const FREE_ATTEMPTS_OF_ADDRESS: i32 = 30;
 /// After this many failures from anywhere, each address has a single free attempt at the account.
 const FAILURES_OF_ATTACKED_ACCOUNT: i32 = 20;
 const MAX_PAUSE_SECONDS: i32 = 900;
+
+/// No limit of an address holds back the strangers behind a load balancer. Their passwords are checked one at a time, so that
+/// a flood leaves room for the known browsers.
+pub(super) static BEHIND_BALANCER: Semaphore = Semaphore::const_new(1);
 
 /// An attempt that counts as failed until it has succeeded.
 pub(super) struct Attempt {
@@ -42,6 +50,11 @@ impl Attempt {
         let is_attacked = count(sql, &account, i32::MAX).await? > FAILURES_OF_ATTACKED_ACCOUNT;
         count(sql, &own, if is_attacked { 1 } else { FREE_ATTEMPTS }).await?;
         Ok(Self { own, shared: vec![address, account] })
+    }
+
+    pub(super) async fn behind_balancer(sql: &mut PgConnection, email: &str) -> Result<Self> {
+        // A load balancer may have many addresses, which must not multiply the free attempts.
+        Self::of_subject(sql, format!("account {email} behind a load balancer")).await
     }
 
     pub(super) async fn succeed(self, sql: &mut PgConnection) -> Result<()> {

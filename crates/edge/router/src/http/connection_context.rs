@@ -33,6 +33,8 @@ pub(crate) struct ConnectionContext {
 pub(crate) struct Origin {
     pub(crate) via: Forwarded,
     pub(crate) peer: SocketAddr,
+    /// Whether a PROXY header has named the peer.
+    pub(crate) is_from_proxy_header: bool,
     /// The port under which the routing table stores this listener's routes.
     pub(crate) port_key: u16,
 }

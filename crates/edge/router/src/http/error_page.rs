@@ -34,6 +34,8 @@ pub(crate) enum Reason {
     CleartextKey,
     /// The route is only for clients from other networks.
     AddressNotAllowed,
+    /// The route allows the client's private network, but its address may be that of a load balancer.
+    UnlistedAddress,
     PasswordRequired,
     Refused(Refusal),
     /// `OPTIONS *`
@@ -51,7 +53,7 @@ impl Reason {
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
             Self::ClientGone => StatusCode::from_u16(499).expect("499 is a status"),
             Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
-            Self::CleartextKey | Self::AddressNotAllowed => StatusCode::FORBIDDEN,
+            Self::CleartextKey | Self::AddressNotAllowed | Self::UnlistedAddress => StatusCode::FORBIDDEN,
             Self::PasswordRequired => StatusCode::UNAUTHORIZED,
             Self::NoTunnels => StatusCode::METHOD_NOT_ALLOWED,
             Self::Refused(Refusal::HeadTooLarge) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
@@ -71,6 +73,7 @@ impl Reason {
             Self::TooManyRequests => "Too Many Requests: try again in a minute\n",
             Self::CleartextKey => "Forbidden: send keys over HTTPS only, and rotate this one\n",
             Self::AddressNotAllowed => "Forbidden\n",
+            Self::UnlistedAddress => "Forbidden: your address is not among the router's PRIVATE_CLIENTS\n",
             Self::PasswordRequired => "Unauthorized\n",
             Self::NoTunnels => "Method Not Allowed\n",
             Self::Refused(Refusal::NoHost) => "400 Bad Request: missing required Host header",
@@ -94,6 +97,7 @@ impl Reason {
             }
             Self::CleartextKey => Some(("forbidden", "send keys over HTTPS only, and rotate this one")),
             Self::AddressNotAllowed => Some(("forbidden", "the app takes no requests from your address")),
+            Self::UnlistedAddress => Some(("forbidden", "your address is not among the router's PRIVATE_CLIENTS")),
             Self::PasswordRequired => Some(("unauthorized", "the app needs a user name and a password")),
             Self::NoTunnels => Some(("validation_error", "this server opens no tunnels")),
             Self::Refused(Refusal::NoHost) => Some(("validation_error", "the request has no Host header")),

@@ -101,6 +101,7 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
         return decide_for_route(context, Arc::clone(route), request, host);
     }
     if path == HEALTH_PATH {
+        shared.private_clients.record_health_check(&shared.settings, &context.origin, request.headers());
         let healthy = snapshot.synced && !shared.is_draining();
         return Decision::Page(if healthy { Reason::Healthy } else { Reason::Unhealthy });
     }
@@ -119,6 +120,11 @@ fn decide_for_route(
     if policy.is_some_and(|policy| !policy.allows_client(&shared.settings, origin.peer.ip(), headers)) {
         return Decision::PageOfRoute(route, Reason::AddressNotAllowed);
     }
+    if policy.is_some_and(|policy| policy.allows_only_by_network(origin.peer.ip()))
+        && shared.private_clients.withholds_trust(&shared.settings, origin, headers)
+    {
+        return Decision::PageOfRoute(route, Reason::UnlistedAddress);
+    }
     if route.maintenance {
         return Decision::PageOfRoute(route, Reason::Maintenance);
     }
@@ -133,7 +139,7 @@ fn decide_for_route(
         return Decision::PageOfRoute(route, Reason::PasswordRequired);
     }
 
-    match shared.platform_api.check(&shared.settings, origin, &route.service.name, headers) {
+    match shared.platform_api.check(&shared.settings, &shared.private_clients, origin, &route.service.name, headers) {
         Some(reason) => Decision::Page(reason),
         None => Decision::Relay(route),
     }

@@ -11,10 +11,14 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::guard::client;
+use crate::headers::X_FORWARDED_PROTO;
 use crate::http::connection_context::Origin;
 use crate::http::error_page::Reason;
+use crate::private_clients::{PrivateClients, is_private};
 use crate::settings::Settings;
 
+/// Shows private clients the cluster's state without a key.
+const STATUS_SERVICE: &str = "status-web";
 const WINDOW_INTERVAL: Duration = Duration::from_secs(60);
 /// Further clients are not counted until the window ends.
 const MAX_CLIENTS: usize = 100_000;
@@ -34,6 +38,7 @@ impl PlatformApiGuard {
     pub(super) fn check(
         &self,
         settings: &Settings,
+        private_clients: &PrivateClients,
         origin: &Origin,
         service: &str,
         headers: &HeaderMap,
@@ -42,15 +47,23 @@ impl PlatformApiGuard {
         if !Catalogue::own().takes_cluster_key(service) || settings.is_trusted(address) == Some(true) {
             return None;
         }
-        let mut window = self.0.lock();
-        if window.count(client(address), Instant::now()) > settings.limits.api_requests_per_minute {
+
+        // At a load balancer's address, one visitor would use up the requests of all.
+        let count = self.0.lock().count(client(address), Instant::now());
+        if count > settings.limits.api_requests_per_minute && !private_clients.is_unlisted(settings, origin, headers) {
             return Some(Reason::TooManyRequests);
         }
-        if origin.is_tls() || !headers.contains_key(AUTHORIZATION) || is_private(address) {
+
+        if origin.is_tls() || !headers.contains_key(AUTHORIZATION) {
             return None;
         }
-        if !std::mem::replace(&mut window.has_warned, true) {
-            warn!(%address, service, "a key came over plain HTTP from a public address: use HTTPS, and rotate the key");
+        if is_private(address)
+            && (has_come_over_https(headers) || !private_clients.withholds_trust(settings, origin, headers))
+        {
+            return None;
+        }
+        if !std::mem::replace(&mut self.0.lock().has_warned, true) {
+            warn!(%address, service, "a key came over plain HTTP, and not from a private client: use HTTPS, and rotate the key");
         }
         settings.limits.refuses_cleartext_keys.then_some(Reason::CleartextKey)
     }
@@ -71,12 +84,25 @@ impl Window {
     }
 }
 
-fn is_private(address: IpAddr) -> bool {
-    match address {
-        // The shared addresses of 100.64.0.0/10 are those of containers and of VPNs.
-        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || matches!(ip.octets(), [100, 64..=127, ..]),
-        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local(),
+/// Whether a proxy says that it has received the request over HTTPS. Any client can claim that, but the guard is against
+/// mistakes, and a client that has the key gains nothing by sending it in clear text.
+fn has_come_over_https(headers: &HeaderMap) -> bool {
+    headers.get(X_FORWARDED_PROTO).is_some_and(|proto| proto == "https")
+}
+
+/// Returns whether a request to one of the platform's services gets the mark of a shared address, or `None` for an app.
+pub(super) fn has_shared_address(
+    settings: &Settings,
+    private_clients: &PrivateClients,
+    origin: &Origin,
+    service: &str,
+    headers: &HeaderMap,
+) -> Option<bool> {
+    if service == STATUS_SERVICE {
+        return Some(private_clients.withholds_trust(settings, origin, headers));
     }
+    // Here the mark closes nothing. It keeps one visitor's wrong passwords from counting against all others.
+    Catalogue::own().takes_cluster_key(service).then(|| private_clients.is_unlisted(settings, origin, headers))
 }
 
 #[cfg(test)]

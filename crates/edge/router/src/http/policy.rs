@@ -37,6 +37,12 @@ impl Policy {
             .is_some_and(|client| networks.iter().any(|network| network.contains(&client)))
     }
 
+    /// Whether the route has a list of networks that does not name exactly this address. An operator who lists a network
+    /// rarely means the load balancer in it.
+    pub(super) fn allows_only_by_network(&self, peer: IpAddr) -> bool {
+        self.networks.as_ref().is_some_and(|networks| !networks.contains(&peer.to_canonical().into()))
+    }
+
     pub(super) fn allows_user(&self, headers: &HeaderMap) -> bool {
         if self.users.is_empty() {
             return true;

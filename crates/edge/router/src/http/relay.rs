@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use flynn_http::SHARED_ADDRESS_HEADER;
 use http::header::{ACCEPT, CONNECTION, LOCATION, SET_COOKIE};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
@@ -17,6 +18,7 @@ use crate::http::access_log::{AccessLogEntry, RequestRecord};
 use crate::http::compression::{Gzip, accepts_gzip};
 use crate::http::connection_context::ConnectionContext;
 use crate::http::error_page::Reason;
+use crate::http::platform_api::has_shared_address;
 use crate::http::response_body::{RelayedBody, ResponseBody};
 use crate::http::retry_loop::RetryLoop;
 use crate::http::rewrite_request::{rewrite_head, strip_for_http2};
@@ -45,7 +47,15 @@ pub(super) async fn relay(
     };
     let accepts_gzip = route.policy.as_ref().filter(|policy| policy.compresses).map(|_| accepts_gzip(&request));
     let (mut head, incoming) = request.into_parts();
+    let private_clients = &context.worker.shared.private_clients;
+    let is_shared = has_shared_address(settings, private_clients, &context.origin, &route.service.name, &head.headers);
     let request_id = rewrite_head(&mut head, context, &incoming, route.protocol);
+    // After the rewriting, because a client can name headers in `Connection` to have them removed.
+    match is_shared {
+        Some(true) => drop(head.headers.insert(SHARED_ADDRESS_HEADER, HeaderValue::from_static("1"))),
+        Some(false) => drop(head.headers.remove(SHARED_ADDRESS_HEADER)),
+        None => {}
+    }
     let upload = Upload::new(incoming, route.max_body, &settings.limits);
     let log_entry =
         log_entry.map(|log_entry| Box::new(AccessLogEntry { request_id: request_id.clone(), ..*log_entry }));

@@ -99,7 +99,7 @@ impl RetryLoop<'_> {
             let connected = match pooled {
                 Some(lease) => Some(lease),
                 // Rare steps are boxed, so that the future of each request stays small.
-                None => Box::pin(self.connect(&backend, tried.len(), only_fresh, record)).await,
+                None => Box::pin(self.connect(&backend, &tried, only_fresh, record)).await,
             };
             let Some(lease) = connected else {
                 tried.push(backend.id);
@@ -178,11 +178,14 @@ impl RetryLoop<'_> {
     async fn connect(
         &self,
         backend: &Arc<Backend>,
-        attempt: usize,
+        tried: &[u64],
         dedicated: bool,
         record: &mut RequestRecord,
     ) -> Option<Lease> {
-        let timeout = self.worker.shared.settings.limits.dial;
+        let attempt = tried.len();
+        let is_only_backend =
+            attempt == 0 && !self.route.service.has_other_healthy(self.route.leader, tried, backend.id);
+        let timeout = self.worker.shared.settings.limits.dial_timeout(is_only_backend);
         match Lease::open(&self.worker.pool, backend, self.route.protocol, dedicated, timeout).await {
             Ok(lease) => {
                 record.record_connect();

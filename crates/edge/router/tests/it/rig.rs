@@ -31,6 +31,7 @@ pub(crate) fn settings() -> Settings {
         api: Some(0),
         proxy_protocol: false,
         trusted_proxies: Vec::new(),
+        private_clients: None,
         cookie_key: cookie_key(),
         default_certificate: None,
         unavailable_page: None,

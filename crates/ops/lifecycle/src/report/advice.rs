@@ -1,8 +1,12 @@
 //! The warnings of the report. Each remedy must work in the state that the report describes. Pure.
 
+use std::collections::BTreeSet;
+
 use chrono::{DateTime, TimeDelta, Utc};
+use flynn_http::DOUBTFUL_ADDRESSES_META;
 use flynn_membership::Policy;
 use flynn_types::database::DatabaseUsage;
+use flynn_types::discoverd::Instance;
 use flynn_types::engine::InstanceName;
 use flynn_types::notification::Topic;
 use flynn_types::sirenia::Role;
@@ -91,6 +95,24 @@ impl Report {
                 format!("if it is yours alone, confirm it with flynn-host allow-join {network}; else type flynn-host allow-join --remove {network} && flynn-host rotate-secret"),
             );
         }
+    }
+
+    /// Only the routers of a cluster without `PRIVATE_CLIENTS` list such addresses.
+    pub(super) fn warn_of_doubtful_addresses(&mut self, routers: &[Instance]) {
+        let lists = routers.iter().filter_map(|router| router.meta.get(DOUBTFUL_ADDRESSES_META));
+        let addresses: BTreeSet<_> = lists.flat_map(|list| list.split_terminator(',')).collect();
+        if addresses.is_empty() {
+            return;
+        }
+
+        let addresses = Vec::from_iter(addresses).join(", ");
+        self.warn(
+            format!(
+                "these addresses have asked for what is meant for private clients, but may be load balancers: {addresses}; \
+                 the routers refuse those that check their health, and trust the others"
+            ),
+            "list the real clients, or none: flynn -a router env set PRIVATE_CLIENTS=ADDRESS,NETWORK",
+        );
     }
 
     pub(super) fn warn_of_database(&mut self, database: &Database) {
