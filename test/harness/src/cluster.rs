@@ -41,6 +41,11 @@ impl Cluster {
     /// Creates the hosts. By default, also starts all daemons and waits until they are ready.
     pub fn up(options: ClusterOptions) -> anyhow::Result<Self> {
         anyhow::ensure!(nix::unistd::geteuid().is_root(), "a cluster needs namespaces: run as root");
+        let has_delay = !options.network.round_trip.is_zero();
+        anyhow::ensure!(
+            !(has_delay && options.detached),
+            "only the process that has started a cluster delays its packets"
+        );
         let name = match options.name {
             Some(name) => name,
             None => format!("t{}", &uuid::Uuid::new_v4().simple().to_string()[..10]),
@@ -66,6 +71,7 @@ impl Cluster {
             movable_clock: options.movable_clock,
             disk_bytes: options.disk_bytes,
             root_image: options.root_image,
+            network: options.network,
             daemon: options.daemon,
             hub: None,
             uplink: None,
@@ -79,7 +85,7 @@ impl Cluster {
         record.save()?;
         let cluster = Self::of(record, hub_id, Some(hub))?;
         cluster.wait_for_hub()?;
-        network::set_up_hub(hub_id)?;
+        network::set_up_hub(hub_id, options.network)?;
         if options.uplink {
             let mut record = cluster.record();
             record.uplink = Some(uplink::open(hub_id, &record.dir, network::default_address(0)?)?);
@@ -229,6 +235,11 @@ impl Cluster {
     /// Drops traffic `from` one host `to` another, but not in the other direction.
     pub fn cut_one_way(&self, from: usize, to: usize) -> anyhow::Result<()> {
         network::cut(self.hub_id, &[(from, to)])
+    }
+
+    /// Drops this share of the packets between any two hosts at random, in each direction. 0 ends the loss.
+    pub fn drop_packets(&self, percent: u8) -> anyhow::Result<()> {
+        network::drop_packets(self.hub_id, percent)
     }
 
     /// Removes all partitions.

@@ -88,6 +88,11 @@ impl Host<'_> {
         self.record().ip
     }
 
+    /// Its second address, if [`crate::NetworkOptions::public_hosts`] gives it one.
+    pub fn public_ip(&self) -> Option<Ipv4Addr> {
+        network::public_address(self.index, self.cluster.record().network)
+    }
+
     /// Its directory: `state` (its disk), `log`, `etc` (what differs from the machine's `/etc`).
     pub fn dir(&self) -> PathBuf {
         let record = self.cluster.record();
@@ -171,7 +176,7 @@ impl Host<'_> {
             record.inits.push(init);
             record.save()?;
         }
-        network::plug(self.cluster.hub_id, self.index, init, own.ip)?;
+        network::plug(self.cluster.hub_id, self.index, init, own.ip, record.network)?;
         *self.handle().target.lock() = Some((init, own.ip));
         Ok(())
     }
@@ -183,15 +188,27 @@ impl Host<'_> {
     }
 
     /// Power cut: everything on the host is killed at once, and what a machine loses with power is gone (processes,
-    /// mounts, cgroups, `/run`). Its disk stays.
+    /// mounts, cgroups, `/run`). Its disk stays. No packet tells the other hosts.
     pub fn kill(&self) -> anyhow::Result<()> {
+        self.silence();
+        self.kill_processes()
+    }
+
+    /// Keeps the kernel from closing the connections of dying processes, which a machine without power cannot do.
+    fn silence(&self) {
+        let options = self.cluster.record().network;
+        network::silence(self.cluster.hub_id, self.index, options);
+    }
+
+    fn kill_processes(&self) -> anyhow::Result<()> {
         *self.handle().target.lock() = None;
         if let Some(init) = self.record().init {
             init.signal(Signal::SIGKILL)?;
             init.wait_until_exited()?;
         }
         self.reap();
-        network::unplug(self.cluster.hub_id, self.index);
+        let options = self.cluster.record().network;
+        network::unplug(self.cluster.hub_id, self.index, options);
         pool::export(&self.pool());
         leaks::remove_cgroups(&self.cgroup());
         self.update(|record| record.init = None)
@@ -200,6 +217,7 @@ impl Host<'_> {
     /// Cuts the power and discards all unsynced writes. Needs [`crate::ClusterOptions::disk_bytes`].
     pub fn lose_power(&self) -> anyhow::Result<()> {
         anyhow::ensure!(self.cluster.record().disk_bytes.is_some(), "{} has no disk of its own", self.id());
+        self.silence();
         // FS_IOC_SHUTDOWN without writing the journal: from now on nothing reaches the disk, not even at the unmount.
         // Every Debian has this interpreter; xfs_io does the same.
         let shutdown =
@@ -209,7 +227,7 @@ impl Host<'_> {
         let output = command.output().context("run nsenter")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         anyhow::ensure!(output.status.success(), "shut the file system of {} down: {}", self.id(), stderr.trim());
-        self.kill()
+        self.kill_processes()
     }
 
     /// Reaps `unshare`, the parent of process 1.

@@ -23,8 +23,10 @@
 
 #![forbid(unsafe_code)]
 
+mod balancer;
 mod cluster;
 mod control;
+mod delay;
 mod host;
 pub mod host_init;
 pub mod hub;
@@ -42,9 +44,10 @@ mod syscall_faults;
 mod uplink;
 mod wait;
 
+pub use balancer::Balancer;
 pub use cluster::Cluster;
 pub use host::{Host, HostState};
-pub use options::{ClusterOptions, Daemon, Ready};
+pub use options::{ClusterOptions, Daemon, NetworkOptions, Ready};
 pub use process::ProcessId;
 pub use program::Program;
 pub use programs::{init as init_program, system as system_program};

@@ -123,7 +123,6 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
         Command::Up { hosts, disk, movable_clock, uplink, bare, daemon, args } => {
             let ready = if daemon.is_empty() { Daemon::default().ready } else { Ready::Started };
             let options = ClusterOptions {
-                root_image: None,
                 hosts,
                 // Use a random name, because this machine may run other clusters.
                 name: None,
@@ -134,6 +133,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
                 disk_bytes: disk.map(|mib| mib << 20),
                 movable_clock,
                 uplink,
+                ..ClusterOptions::default()
             };
             let waits_for_join = options.daemon.command.is_empty() && options.start_daemons;
             let cluster = Cluster::up(options)?;

@@ -31,6 +31,20 @@ pub struct ClusterOptions {
     pub uplink: bool,
     /// A squashfs of a system. Each host gets a copy as its root, and sees only the cluster's directory of this machine.
     pub root_image: Option<PathBuf>,
+    pub network: NetworkOptions,
+}
+
+/// The conditions of the hosts' networks. See [`crate::Cluster::drop_packets`] for loss.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkOptions {
+    /// The first so many hosts also have a public address, with their default route. The others reach those addresses
+    /// through NAT. Each network then drops packets with the source addresses of the other, as providers do.
+    pub public_hosts: usize,
+    /// The MTU of the private network, instead of 1500.
+    pub mtu: Option<u32>,
+    /// The time that a packet and its answer take between two hosts. Not for a detached cluster.
+    pub round_trip: Duration,
 }
 
 impl Default for ClusterOptions {
@@ -46,6 +60,7 @@ impl Default for ClusterOptions {
             movable_clock: false,
             uplink: false,
             root_image: None,
+            network: NetworkOptions::default(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-use crate::options::Daemon;
+use crate::options::{Daemon, NetworkOptions};
 use crate::process::ProcessId;
 
 /// `cluster.json`.
@@ -19,6 +19,8 @@ pub(crate) struct Record {
     pub(crate) disk_bytes: Option<u64>,
     #[serde(default)]
     pub(crate) root_image: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) network: NetworkOptions,
     pub(crate) daemon: Daemon,
     /// Holds the network namespace of the bridge.
     pub(crate) hub: Option<ProcessId>,

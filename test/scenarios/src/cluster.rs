@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use flynn_harness::{Cluster, ClusterOptions, wait_until};
+use flynn_harness::{Cluster, ClusterOptions, Host, wait_until};
 use flynn_types::id::HostId;
 
 use crate::{Node, SETTLE_TIMEOUT, block_on};
@@ -29,17 +29,23 @@ pub fn wait_until_networked(cluster: &Cluster, limit: Duration) -> anyhow::Resul
             Err(err) => Err(err.to_string()),
         })?;
     }
-    let addresses = || cluster.hosts().filter(|host| host.is_up()).map(|host| format!("{}:1113", host.ip()));
     for host in cluster.hosts().filter(|host| host.is_up()) {
         wait_until(limit, &format!("{} knows all hosts", host.id()), || {
             let instances =
                 block_on(Node::of(host).discoverd().instances("flynn-host")).map_err(|err| err.to_string())?;
-            let missing: Vec<_> =
-                addresses().filter(|addr| instances.iter().all(|instance| instance.addr != *addr)).collect();
+            let is_registered =
+                |host: &Host<'_>| addresses_of(*host, 1113).any(|addr| instances.iter().any(|it| it.addr == addr));
+            let absent = cluster.hosts().filter(|host| host.is_up() && !is_registered(host));
+            let missing: Vec<_> = absent.map(|host| host.id()).collect();
             if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are missing")) }
         })?;
     }
     Ok(())
+}
+
+/// Returns the addresses that a host's daemon may have chosen.
+fn addresses_of(host: Host<'_>, port: u16) -> impl Iterator<Item = String> + use<> {
+    std::iter::once(host.ip()).chain(host.public_ip()).map(move |ip| format!("{ip}:{port}"))
 }
 
 /// The consensus leader and members that a host knows.
@@ -74,7 +80,7 @@ pub fn wait_until_formed(cluster: &Cluster, voters: usize, limit: Duration) -> a
     wait_until(limit, &format!("all hosts agree on a leader of {voters}"), || {
         let up: Vec<Node<'_>> = cluster.hosts().filter(|host| host.is_up()).map(Node::of).collect();
         let views = up.iter().map(|node| consensus(*node)).collect::<Result<Vec<_>, _>>()?;
-        let running: Vec<String> = up.iter().map(|node| format!("{}:1111", node.host.ip())).collect();
+        let running: Vec<String> = up.iter().flat_map(|node| addresses_of(node.host, 1111)).collect();
         let same = views.windows(2).all(|pair| pair[0] == pair[1]);
         let healthy = views.iter().all(|(leader, peers)| {
             let is_running = |peer: &String| running.contains(&peer.trim_start_matches("http://").to_owned());

@@ -1,4 +1,8 @@
-"""An app that keeps writing to all its databases. GET /SECONDS reports on its writes since that time."""
+"""An app that keeps writing to all its databases, with the default settings of their libraries, so without timeouts.
+
+GET /SECONDS reports on its writes since that time. GET /lock locks a row in each SQL database for as long as the job lives, and
+GET /locked lists the rows that some job holds.
+"""
 
 import json
 import os
@@ -17,13 +21,14 @@ import pymysql
 import redis
 
 ENV = os.environ
-TIMEOUT = 2
 # Three jobs write to five stores, and each write is replicated twice. At this pace, they leave the platform enough of two cores.
 WRITE_INTERVAL = 0.25
-REDIS_OPTIONS = {"socket_timeout": TIMEOUT, "socket_connect_timeout": TIMEOUT}
+TASK_INTERVAL = 0.5
+SQL_STORES = ["postgres", "pool", "mysql"]
 
 queue = celery.Celery(broker=ENV["REDIS_URL"])
-queue.conf.broker_transport_options = REDIS_OPTIONS
+# A queue for each job shows that this job's worker runs, and not just any.
+queue.conf.task_default_queue = uuid.uuid4().hex
 
 
 class Sql:
@@ -40,23 +45,21 @@ class Sql:
 
 
 def postgres(variable: str) -> Sql:
-    probes = {"keepalives_idle": 1, "keepalives_interval": 1, "tcp_user_timeout": TIMEOUT * 1000}
-    connection = psycopg2.connect(ENV[variable], connect_timeout=TIMEOUT, **probes)
+    connection = psycopg2.connect(ENV[variable])
     connection.autocommit = True
     return Sql(connection)
 
 
 def mysql() -> Sql:
     login = {name: ENV[f"MYSQL_{name.upper()}"] for name in ["host", "user", "database"]}
-    timeouts = {"connect_timeout": TIMEOUT, "read_timeout": TIMEOUT}
-    return Sql(pymysql.connect(password=ENV["MYSQL_PWD"], autocommit=True, **login, **timeouts))
+    return Sql(pymysql.connect(password=ENV["MYSQL_PWD"], autocommit=True, **login))
 
 
 class Redis:
     """Writes without waiting for the disks, as apps do. A failure may lose such writes."""
 
     def __init__(self) -> None:
-        self.client = redis.Redis.from_url(ENV["REDIS_URL"], decode_responses=True, **REDIS_OPTIONS)
+        self.client = redis.Redis.from_url(ENV["REDIS_URL"], decode_responses=True)
         self.close = self.client.close
 
     def write(self, key: str) -> None:
@@ -75,8 +78,7 @@ class ConfirmedRedis(Redis):
 
 class Mongo:
     def __init__(self) -> None:
-        timeouts = {f"{name}TimeoutMS": TIMEOUT * 1000 for name in ["socket", "connect", "serverSelection"]}
-        client = pymongo.MongoClient(ENV["MONGODB_URI"], **timeouts)
+        client = pymongo.MongoClient(ENV["MONGODB_URI"])
         self.writes = client.get_default_database().writes
         self.close = client.close
 
@@ -97,6 +99,8 @@ STORES: dict[str, Callable[[], Sql | Redis | Mongo]] = {
 if "MONGODB_URI" in ENV:
     STORES["mongodb"] = Mongo
 acknowledged: dict[str, dict[str, float]] = {name: {} for name in STORES}
+tasks_run_at: list[float] = []
+lock_holders: dict[str, Sql] = {}
 
 
 def keep_writing(name: str) -> None:
@@ -114,27 +118,82 @@ def keep_writing(name: str) -> None:
 
 
 @queue.task(name="note")
-def note(since: float) -> None:
-    Redis().client.sadd("tasks", since)
+def note() -> None:
+    tasks_run_at.append(time.time())
+
+
+def keep_sending_tasks() -> None:
+    while True:
+        try:
+            note.delay()
+        except Exception as error:
+            print("celery", repr(error), flush=True)
+        time.sleep(TASK_INTERVAL)
+
+
+def timing(all_times: list[float], since: float) -> dict[str, float]:
+    times = [since] + [at for at in all_times if at > since]
+    pause = max((later - earlier for earlier, later in zip(times, times[1:])), default=0)
+    return {"pause": pause, "last": times[-1]}
 
 
 def report(name: str, since: float) -> dict[str, float]:
     writes = dict(acknowledged[name])
-    times = [since] + [at for at in writes.values() if at > since]
     with closing(STORES[name]()) as store:
         lost = writes.keys() - store.keys()
-    pause = max((later - earlier for earlier, later in zip(times, times[1:])), default=0)
-    return {"lost": len(lost), "pause": pause, "last": times[-1]}
+    return {"lost": len(lost), **timing(list(writes.values()), since)}
+
+
+def try_to_lock(name: str) -> Sql | None:
+    """Returns a connection in the middle of a transaction, unless the row is locked or the database is down."""
+    store = None
+    try:
+        store = STORES[name]()
+        assert isinstance(store, Sql)
+        store.cursor.execute("BEGIN")
+        store.cursor.execute("SELECT * FROM locks WHERE id = %s FOR UPDATE NOWAIT", [name])
+        return store
+    except (psycopg2.Error, pymysql.Error):
+        if store:
+            store.close()
+        return None
+
+
+def take_locks() -> list[str]:
+    """Returns the stores whose lock this job did not get."""
+    while lock_holders:
+        lock_holders.popitem()[1].close()
+    for name in SQL_STORES:
+        if holder := try_to_lock(name):
+            lock_holders[name] = holder
+    return [name for name in SQL_STORES if name not in lock_holders]
+
+
+def locked_stores() -> list[str]:
+    locked = []
+    for name in SQL_STORES:
+        if holder := try_to_lock(name):
+            holder.cursor.execute("ROLLBACK")
+            holder.close()
+        else:
+            locked.append(name)
+    return locked
+
+
+def answer_for(path: str) -> object:
+    if path == "/":
+        return {}
+    if path == "/lock":
+        return take_locks()
+    if path == "/locked":
+        return locked_stores()
+    since = float(path[1:])
+    return {"celery": timing(list(tasks_run_at), since), **{name: report(name, since) for name in STORES}}
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        answer = {}
-        if self.path != "/":
-            since = float(self.path[1:])
-            note.delay(since)
-            stores = {name: report(name, since) for name in STORES}
-            answer = {"stores": stores, "has_run_task": bool(Redis().client.sismember("tasks", since))}
+        answer = answer_for(self.path)
         self.send_response(200)
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())
@@ -145,5 +204,6 @@ class Handler(BaseHTTPRequestHandler):
 
 for store_name in STORES:
     threading.Thread(target=keep_writing, args=[store_name], daemon=True).start()
+threading.Thread(target=keep_sending_tasks, daemon=True).start()
 threading.Thread(target=ThreadingHTTPServer(("", 8080), Handler).serve_forever, daemon=True).start()
 queue.worker_main(["worker", "--pool=solo", "--without-gossip", "--without-mingle", "--without-heartbeat"])

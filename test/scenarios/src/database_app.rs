@@ -1,19 +1,21 @@
 //! An app on three hosts that keeps writing to every engine through its usual library.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use flynn_harness::wait_until;
+use flynn_harness::{Host, wait_until};
+use flynn_types::host::{ActiveJob, metadata};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{Platform, User};
+use crate::{Node, Platform, User, block_on};
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const SETUP: &str = r#"for engine in postgres mysql redis $(flynn provider | grep -om1 ' mongodb '); do flynn resource add $engine; done
-    table='CREATE TABLE writes (id char(32) PRIMARY KEY)'
-    flynn pg psql -- -c "$table"; flynn mysql console -- -e "$table"; flynn scale web=1"#;
+    tables="CREATE TABLE writes (id char(32) PRIMARY KEY);
+        CREATE TABLE locks (id varchar(9) PRIMARY KEY); INSERT INTO locks VALUES ('postgres'), ('pool'), ('mysql')"
+    flynn pg psql -- -c "$tables"; flynn mysql console -- -e "$tables"; flynn scale web=1"#;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -22,21 +24,17 @@ pub enum Fault {
     Drain,
 }
 
-/// The answer of `database_app.py`.
-#[derive(Debug, Deserialize)]
-struct Report {
-    stores: BTreeMap<String, Writes>,
-    has_run_task: bool,
-}
-
+/// The answer of `database_app.py` about one store, or about Celery's tasks.
 #[derive(Debug, Deserialize)]
 struct Writes {
+    #[serde(default)]
     lost: u64,
     pause: f64,
     last: f64,
 }
 
-/// The longest time without a write, in seconds, by provider.
+/// The longest time without a write, in seconds, by provider. `celery` is that without a task, and `locks` the time
+/// until the locks of a job on a lost host were free.
 type Pauses = BTreeMap<String, f64>;
 
 /// The app `shop`.
@@ -102,15 +100,29 @@ impl<'a> DatabaseApp<'a> {
     /// Strikes the host of this provider's primary, checks the writes to all engines, and brings the host back.
     pub fn strike(&self, fault: Fault, provider: &str) -> anyhow::Result<Pauses> {
         self.wait_until_whole()?;
-        let index = self.host_of_primary(provider)?;
+        self.strike_host(fault, self.host_of_primary(provider)?)
+    }
+
+    /// Like [`Self::strike`], for any host. Unless the host is drained, its job is in the middle of transactions.
+    pub fn strike_host(&self, fault: Fault, index: usize) -> anyhow::Result<Pauses> {
         let host = self.platform.cluster.host(index);
         self.platform.use_router_of((index + 1) % self.platform.cluster.len());
+        let is_sudden = !matches!(fault, Fault::Drain);
+        if is_sudden {
+            self.take_locks(host)?;
+        }
 
-        let pauses = self.check_writes_across(|| match fault {
+        let struck_at = Instant::now();
+        let mut pauses = self.check_writes_without(Some(&host.id()), || match fault {
             Fault::PowerCut => host.lose_power(),
             Fault::Partition => host.cut(),
             Fault::Drain => self.run(&format!("flynn-host drain {}", host.id())).map(drop),
         })?;
+        if is_sudden {
+            self.wait_until_unlocked()?;
+            pauses.insert("locks".to_owned(), struck_at.elapsed().as_secs_f64());
+        }
+
         match fault {
             Fault::PowerCut => host.start()?,
             Fault::Partition => host.heal()?,
@@ -119,21 +131,63 @@ impl<'a> DatabaseApp<'a> {
         Ok(pauses)
     }
 
-    /// After `change`, waits for a new write to each engine and for a task of Celery. No promised write may be missing.
+    fn take_locks(&self, host: Host<'_>) -> anyhow::Result<()> {
+        wait_until(RECOVERY_TIMEOUT, "the host's job holds the locks", || {
+            let missing = ask_job(host, "/lock")?;
+            ensure!(missing == "[]", "it lacks {missing}");
+            Ok(())
+        })
+    }
+
+    fn wait_until_unlocked(&self) -> anyhow::Result<()> {
+        wait_until(RECOVERY_TIMEOUT, "the locks are free", || {
+            let locked = self.platform.get("shop", "/locked")?.text();
+            ensure!(locked == "[]", "{locked}");
+            Ok(())
+        })
+    }
+
+    /// After `change`, waits until every job has written to each engine, and has run a task of Celery. No promised write may
+    /// be missing.
     pub fn check_writes_across(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Pauses> {
+        self.check_writes_without(None, change)
+    }
+
+    fn check_writes_without(
+        &self,
+        struck_host: Option<&str>,
+        change: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<Pauses> {
         let since = now();
         change()?;
-
         let changed_at = now();
-        let report = wait_until(RECOVERY_TIMEOUT, "the app writes again", || {
-            let response = self.platform.get("shop", &format!("/{since}")).map_err(|err| format!("{err:#}"))?;
-            let report: Report = serde_json::from_slice(&response.body).map_err(|_| response.text())?;
-            let is_working = report.has_run_task && report.stores.values().all(|writes| writes.last > changed_at + 1.0);
-            if is_working { Ok(report) } else { Err(format!("{report:?}")) }
-        });
-        let stores = report.with_context(|| self.log_of("shop"))?.stores;
 
-        ensure!(stores.iter().all(|(name, writes)| writes.lost == 0 || name == "redis"), "writes are lost: {stores:?}");
-        Ok(stores.into_iter().map(|(name, writes)| (name, writes.pause)).collect())
+        let mut pauses = Pauses::new();
+        for host in self.platform.cluster.hosts().filter(|host| Some(host.id().as_str()) != struck_host) {
+            let report = wait_until(RECOVERY_TIMEOUT, &format!("the job on {} writes again", host.id()), || {
+                let report: BTreeMap<String, Writes> = serde_json::from_str(&ask_job(host, &format!("/{since}"))?)?;
+                ensure!(report.values().all(|writes| writes.last > changed_at + 1.0), "{report:?}");
+                Ok(report)
+            });
+            let report = report.with_context(|| self.log_of("shop"))?;
+
+            ensure!(
+                report.iter().all(|(name, writes)| writes.lost == 0 || name == "redis"),
+                "writes are lost: {report:?}"
+            );
+            for (name, writes) in report {
+                let longest = pauses.entry(name).or_default();
+                *longest = longest.max(writes.pause);
+            }
+        }
+        Ok(pauses)
     }
+}
+
+/// Sends a request to the app's job on one host. A router would hide a job that hangs behind one that works.
+fn ask_job(host: Host<'_>, path: &str) -> anyhow::Result<String> {
+    let jobs = block_on(Node::of(host).api().jobs(true))?;
+    let is_web = |job: &&ActiveJob| (job.job.meta(metadata::APP_NAME), job.job.meta(metadata::TYPE)) == ("shop", "web");
+    let job = jobs.values().find(is_web).context("the host has no job of the app")?;
+    host.output(["curl", "-sSfm", "10", &format!("http://{}:8080{path}", job.internal_ip)])
 }

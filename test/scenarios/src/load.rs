@@ -23,6 +23,7 @@ pub struct Load {
 /// A request that did not get status 200.
 #[derive(Debug)]
 pub struct Failure {
+    pub sent_at: Instant,
     pub at: Instant,
     pub error: String,
 }
@@ -58,9 +59,13 @@ pub fn under_load_via<T: Send>(
             match response {
                 Ok(response) if response.status == StatusCode::OK => load.succeeded += 1,
                 Ok(response) => {
-                    load.failed.push(Failure { at, error: format!("{} {}", response.status, response.text()) });
+                    load.failed.push(Failure {
+                        sent_at,
+                        at,
+                        error: format!("{} {}", response.status, response.text()),
+                    });
                 }
-                Err(err) => load.failed.push(Failure { at, error: format!("{err:#}") }),
+                Err(err) => load.failed.push(Failure { sent_at, at, error: format!("{err:#}") }),
             }
             drop(load);
             std::thread::sleep(rest_after(at - sent_at, REQUEST_INTERVAL) + platform.client_delay);

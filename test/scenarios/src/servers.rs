@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use flynn_harness::{Cluster, ClusterOptions, Daemon, wait_until};
+use flynn_harness::{Cluster, ClusterOptions, Daemon, NetworkOptions, wait_until};
 use flynn_types::controller::App;
 use flynn_types::status::StatusBody;
 use serde_json::{Value, json};
@@ -27,10 +27,15 @@ pub struct Servers {
 
 impl Servers {
     pub fn boot(hosts: usize) -> anyhow::Result<Self> {
+        Self::boot_with(hosts, NetworkOptions::default())
+    }
+
+    pub fn boot_with(hosts: usize, network: NetworkOptions) -> anyhow::Result<Self> {
         let daemon =
             Daemon { command: ["/usr/local/bin/flynn-host", "daemon"].map(str::to_owned).into(), ..Daemon::default() };
         let root_image = Some(crate::image::server_root()?);
-        let options = ClusterOptions { hosts, daemon, root_image, start_daemons: false, ..ClusterOptions::default() };
+        let options =
+            ClusterOptions { hosts, daemon, root_image, network, start_daemons: false, ..ClusterOptions::default() };
         Ok(Self { platform: Platform::installed_on(Cluster::up(options)?) })
     }
 
@@ -161,7 +166,7 @@ impl Servers {
         let detail = status.data.detail.unwrap_or_default();
         let mut versions: Vec<_> =
             COMPONENTS.iter().map(|name| detail[name]["version"].as_str().unwrap_or(name).to_owned()).collect();
-        for host in cluster.hosts() {
+        for host in cluster.hosts().filter(|host| host.is_up()) {
             versions.push(Node::of(host).status()?.version);
             versions.push(host.output(["flynn-host", "version"])?);
         }

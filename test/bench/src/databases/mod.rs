@@ -54,15 +54,20 @@ fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyh
     let app = DatabaseApp::start(platform, &user)?;
     for (fault, what, goal) in [(Fault::Drain, "drain", 1.0), (Fault::PowerCut, "loss", 5.0)] {
         for provider in PROVIDERS {
-            let mut pauses = Series::default();
+            let (mut pauses, mut task_pauses) = (Series::default(), Series::default());
             for _ in 0..rounds {
-                pauses.push(app.strike(fault, provider)?[provider]);
+                let measured = app.strike(fault, provider)?;
+                pauses.push(measured[provider]);
+                task_pauses.push(measured["celery"]);
             }
             table.bound_median(
                 &format!("{provider}: pause of writes in a {what} of the primary's host, s"),
                 &pauses,
                 goal,
             );
+            if provider == "redis" {
+                table.bound_median(&format!("Celery: pause of tasks in a {what} of that host, s"), &task_pauses, 20.0);
+            }
         }
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! The harness itself: hosts that run busybox's web server as their daemon.
 
+use std::io::ErrorKind;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, Daemon, Effect, Host, HostState, Ready, SyscallFault, wait_until};
@@ -129,6 +131,20 @@ fn a_power_cut_takes_everything_but_the_disk() {
     assert!(inventory.processes.is_empty(), "{inventory:?}");
     assert_eq!(std::fs::read_to_string(host.dir().join("state/starts")).unwrap(), "started\nstarted\n");
     assert!(can_reach(&cluster, 0, 1) && can_reach(&cluster, 1, 0));
+    cluster.down().unwrap();
+}
+
+#[test]
+fn a_power_cut_leaves_the_connections_of_other_hosts_open() {
+    let cluster = Cluster::up(options(2)).unwrap();
+    let server = cluster.host(1).ip();
+    let connection = cluster.host(0).in_network(|| TcpStream::connect((server, PORT))).unwrap().unwrap();
+
+    cluster.host(1).kill().unwrap();
+
+    connection.set_nonblocking(true).unwrap();
+    assert_eq!(connection.peek(&mut [0]).map_err(|err| err.kind()), Err(ErrorKind::WouldBlock));
+    drop(connection);
     cluster.down().unwrap();
 }
 

@@ -39,7 +39,7 @@ fn overlay_kind(host: Host<'_>) -> String {
 }
 
 /// Starts a web server whose page has 2 MB.
-fn serve_file(host: Host<'_>) -> ActiveJob {
+pub(crate) fn serve_file(host: Host<'_>) -> ActiveJob {
     let script =
         "mkdir /www; seq 300000 >/www/index.html; httpd -p 8080 -h /www; md5sum </www/index.html; sleep 100000";
     let job = Node::of(host).run(&shell(host, script)).unwrap();
@@ -47,7 +47,7 @@ fn serve_file(host: Host<'_>) -> ActiveJob {
     job
 }
 
-fn a_job_fetches_the_file(client: Host<'_>, server: &ActiveJob) {
+pub(crate) fn a_job_fetches_the_file(client: Host<'_>, server: &ActiveJob) {
     let fetch = format!("timeout 200 wget -q -O - http://{}:8080/ | md5sum; seq 300000 | md5sum", server.internal_ip);
     let (_, output) = Node::of(client).run_to_end(&shell(client, &fetch)).unwrap();
     assert_eq!(output.stdout[0], output.stdout[1], "{:?}", output.stderr);

@@ -10,7 +10,8 @@ fn server() -> Cluster {
 }
 
 /// Runs a shell line and then the check. Returns whether the check passed, and its output.
-fn check_after(host: Host<'_>, preparation: &str) -> (bool, String) {
+pub(crate) fn check_after(host: Host<'_>, preparation: &str) -> (bool, String) {
+    std::fs::create_dir_all(host.dir().join("checked")).unwrap();
     let config = json!({"args": [
         "--state", host.dir().join("state/host-state.redb"),
         "--volpath", host.dir().join("checked"),
@@ -30,7 +31,6 @@ fn one_host_passes_the_check_only_if_a_job_runs_there() {
     let cluster = server();
     let host = cluster.host(0);
     let volumes = host.dir().join("checked");
-    std::fs::create_dir(&volumes).unwrap();
 
     let (passed, output) = check_after(host, "true");
     assert!(passed, "{output}");

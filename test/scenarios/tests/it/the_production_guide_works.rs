@@ -10,6 +10,7 @@ use flynn_test_buckets::{Bucket, CloudProvider};
 
 use crate::firewalls_allow_deployments::FIREWALL_RULES;
 use crate::users_push_code::{Repository, assert_contains};
+use crate::visitors_come_from_outside::{a_load_balancer_opens_nothing_private, lost_packets_fail_no_request};
 
 const PAGE: &str = include_str!("../../../../docs/operations/production.md");
 /// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`,
@@ -74,6 +75,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
     };
     app.run("flynn create my-app; flynn resource add postgres; flynn pg psql -- -c 'CREATE TABLE orders (id int)'");
     deploy("first");
+    lost_packets_fail_no_request(&platform, "my-app");
 
     let buckets = CloudProvider::ALL.map(|provider| Bucket::create(provider, "production"));
     let stores =
@@ -111,5 +113,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
     for (port, path) in HEALTH {
         app.run(&format!("curl --silent --show-error --fail --output answer http://{other}:{port}{path}"));
     }
+
+    a_load_balancer_opens_nothing_private(&platform, &app, "my-app");
     platform.cluster.down().unwrap();
 }

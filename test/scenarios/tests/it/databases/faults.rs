@@ -7,8 +7,24 @@ use super::{IMAGES, cluster};
 
 const FAULTS: [Fault; 3] = [Fault::PowerCut, Fault::Partition, Fault::Drain];
 
+/// The manual's promises for a lost host, in seconds.
+const MAX_PAUSE: f64 = 20.0;
+const MAX_LOCKED: f64 = 30.0;
+
+#[expect(clippy::print_stderr, reason = "the pauses are a result")]
+fn cut_power(app: &DatabaseApp<'_>, host: usize) {
+    let pauses = app.strike_host(Fault::PowerCut, host).unwrap();
+    eprintln!("host {host} without power: {pauses:.1?}");
+
+    let factor = f64::from(flynn_test_support::timeout::factor());
+    for (name, seconds) in &pauses {
+        let limit = if name == "locks" { MAX_LOCKED } else { MAX_PAUSE };
+        assert!(*seconds < limit * factor, "{name} has waited for {seconds:.1} s: {pauses:.1?}");
+    }
+}
+
 #[test]
-fn an_app_keeps_its_writes_when_the_primary_of_each_engine_loses_its_host() {
+fn an_app_without_timeouts_goes_on_when_the_primary_of_each_engine_loses_its_host() {
     let options = ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() };
     let platform = cluster(options, IMAGES, None);
     let user = User::at(&platform).unwrap();
@@ -17,11 +33,19 @@ fn an_app_keeps_its_writes_when_the_primary_of_each_engine_loses_its_host() {
     // Primaries that share a host are struck by the same power cut.
     let mut remaining: Vec<_> = app.instances.keys().copied().collect();
     assert_eq!(remaining.len(), IMAGES.len());
+    let mut has_spared_postgres = false;
     while let Some(provider) = remaining.pop() {
         app.wait_until_whole().unwrap();
         let host = app.host_of_primary(provider).unwrap();
         remaining.retain(|other| app.host_of_primary(other).unwrap() != host);
-        app.strike(Fault::PowerCut, provider).unwrap();
+        has_spared_postgres |= app.host_of_primary("postgres").unwrap() != host;
+        cut_power(&app, host);
+    }
+
+    // Only a primary that survives can keep the locks of a lost job.
+    if !has_spared_postgres {
+        app.wait_until_whole().unwrap();
+        cut_power(&app, (app.host_of_primary("postgres").unwrap() + 1) % 3);
     }
 
     app.wait_until_whole().unwrap();
