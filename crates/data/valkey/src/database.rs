@@ -13,8 +13,9 @@ use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role};
 use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
-use crate::settings::{ADMIN_USER, UNREACHABLE_REPLICA_COUNT, password_rule};
+use crate::settings::{ADMIN_USER, password_rule};
 use crate::{Connection, Settings, ValkeyError};
 
 const POSITION_FILE: &str = "position";
@@ -35,6 +36,8 @@ pub(crate) struct Valkey {
     /// Locked by every operation that changes the server, its mode or its position.
     pub(crate) changing: Mutex<()>,
     pub(crate) mode: watch::Sender<Mode>,
+    /// Since when the server makes writes wait.
+    pub(crate) held_since: watch::Sender<Option<Instant>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,8 +85,16 @@ impl Valkey {
         User::TOOLS.create_dir(&settings.scratch_dir())?;
 
         let mode = watch::Sender::new(Mode::Unassigned);
-        let database =
-            Self { settings, id, key, process, position: AtomicU64::new(position), changing: Mutex::default(), mode };
+        let database = Self {
+            settings,
+            id,
+            key,
+            process,
+            position: AtomicU64::new(position),
+            changing: Mutex::default(),
+            mode,
+            held_since: watch::Sender::new(None),
+        };
         // As the primary, an empty server would empty its standbys.
         if position > 0 && !database.settings.cache && !database.has_data() {
             return Err(ValkeyError::DataLost);
@@ -126,6 +137,7 @@ impl Valkey {
         if !self.process.is_starting() {
             self.process.stop(STOP_TIMEOUT).await; // an earlier stop may have been cancelled
             self.mode.send_replace(Mode::Unassigned);
+            self.held_since.send_replace(None);
             self.spawn(standby)?;
         }
         while self.process.is_starting() {
@@ -203,7 +215,7 @@ impl Valkey {
         }
 
         self.mode.send_replace(Mode::Unassigned);
-        server.set("min-replicas-to-write", UNREACHABLE_REPLICA_COUNT).await?;
+        self.hold_writes(&mut server).await?;
         server.set("shutdown-timeout", "10").await?;
         server.call(&["REPLICAOF", "NO", "ONE"]).await?;
         self.admit(&mut server, config.downstream.as_ref()).await?;
@@ -221,6 +233,11 @@ impl Valkey {
         if !matches!(self.mode(), Mode::Standby { upstream: current, .. } if current == upstream) {
             self.mode.send_replace(Mode::Unassigned);
             self.detach(&mut server).await?;
+            if self.holds_writes() {
+                // The waiting clients then connect to the new primary, instead of getting `READONLY` here.
+                server.call(&["CLIENT", "KILL", "USER", "default"]).await?;
+                self.refuse_writes(&mut server).await?;
+            }
             server.set("shutdown-timeout", "0").await?;
             server.set("primaryuser", &upstream.user).await?;
 
@@ -242,11 +259,13 @@ impl Valkey {
     async fn fence_server(&self) -> Result<(), ValkeyError> {
         self.mode.send_replace(Mode::Unassigned);
         let mut server = self.connect().await?;
-        server.set("min-replicas-to-write", UNREACHABLE_REPLICA_COUNT).await?;
         if server.info().await?.text("role") == "master" {
+            self.hold_writes(&mut server).await?;
             self.admit(&mut server, None).await
         } else {
-            self.detach(&mut server).await
+            // Clients come as soon as this peer has declared itself the primary.
+            self.detach(&mut server).await?;
+            self.hold_writes(&mut server).await
         }
     }
 
@@ -279,14 +298,14 @@ impl Valkey {
     async fn accept_writes(&self) -> Result<(), ValkeyError> {
         let _changing = self.changing.lock().await;
         if let Mode::Primary { generation, has_sync, open: false } = self.mode() {
-            self.connect().await?.set("min-replicas-to-write", if has_sync { "1" } else { "0" }).await?;
+            self.allow_writes(&mut self.connect().await?, if has_sync { "1" } else { "0" }).await?;
             self.mode.send_replace(Mode::Primary { generation, has_sync, open: true });
         }
         Ok(())
     }
 
     pub(crate) async fn check_writable(&self) -> Result<bool, ValkeyError> {
-        if !matches!(self.mode(), Mode::Primary { open: true, .. }) {
+        if !matches!(self.mode(), Mode::Primary { open: true, .. }) || self.holds_writes() {
             return Ok(false);
         }
         let mut server = self.connect().await?;

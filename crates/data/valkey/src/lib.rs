@@ -21,6 +21,7 @@ mod peer;
 mod repair;
 mod settings;
 mod tenant;
+mod write_gate;
 
 pub use connection::Connection;
 pub use error::ValkeyError;

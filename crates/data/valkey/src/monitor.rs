@@ -10,7 +10,6 @@ use tracing::{debug, info, warn};
 
 use crate::ValkeyError;
 use crate::database::{Mode, POLL_INTERVAL, Upstream, Valkey};
-use crate::settings::UNREACHABLE_REPLICA_COUNT;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -50,7 +49,7 @@ impl Valkey {
         }
     }
 
-    /// Refuses writes while the sync is behind. Valkey's own limit is content with a replica that sends heartbeats.
+    /// Stops writes while the sync is behind. Valkey's own limit is content with a replica that sends heartbeats.
     async fn limit_lag(&self, mode: &Mode) -> Result<(), ValkeyError> {
         let mut server = self.connect().await?;
         let mut target = server.info().await?.offset();
@@ -73,11 +72,14 @@ impl Valkey {
             if self.mode() != *mode {
                 return Ok(());
             }
-            server.set("min-replicas-to-write", if is_behind { UNREACHABLE_REPLICA_COUNT } else { "1" }).await?;
             if is_behind {
-                warn!("the sync is behind: refusing writes until it has caught up");
-            } else if was_behind.is_some() {
-                info!("the sync has caught up: accepting writes");
+                self.hold_writes(&mut server).await?;
+                warn!("the sync is behind: stopping writes until it has caught up");
+            } else {
+                self.allow_writes(&mut server, "1").await?;
+                if was_behind.is_some() {
+                    info!("the sync has caught up: accepting writes");
+                }
             }
             was_behind = Some(is_behind);
         }

@@ -41,7 +41,7 @@ pub async fn run(
     let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
 
     let crashed = database.process.wait_until_crashed();
-    let monitor = async { match database.monitor().await {} };
+    let monitor = async { match tokio::join!(database.monitor(), database.end_long_holds()).0 {} };
     appliance.serve(listener, routes, shutdown, crashed, monitor).await
 }
 

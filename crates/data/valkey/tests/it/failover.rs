@@ -40,19 +40,45 @@ async fn a_restarted_sync_takes_over_from_a_primary_that_stays_away() {
 #[tokio::test]
 async fn writes_stop_while_the_sync_is_behind() {
     let (cluster, roles) = Cluster::of_three().await;
-    let mut app = App::of(&cluster, roles.primary).await;
+    let write = async || App::of(&cluster, roles.primary).await.call("INCR n").await;
     let mut stray = App::of(&cluster, roles.last).await;
 
     // A paused replica applies nothing, but still sends heartbeats.
     let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
     sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
-    let refusal = wait_until("writes stop", async || app.call("INCR n").await.err()).await;
-    assert!(refusal.contains("NOREPLICAS"), "{refusal}");
+    wait_until("writes are refused", async || write().await.err().filter(|err| err.contains("NOREPLICAS"))).await;
     wait_until("the peer says why", async || cluster.log(roles.primary).find("the sync is behind")).await;
 
     sync.call(&["CLIENT", "UNPAUSE"]).await.unwrap();
-    wait_until("writes continue", async || app.call("INCR n").await.ok()).await;
+    wait_until("writes continue", async || write().await.ok()).await;
     wait_until("the standby disconnects its client", async || stray.call("PING").await.err()).await;
+}
+
+#[tokio::test]
+async fn a_write_waits_without_an_error_for_a_sync_that_catches_up() {
+    let (cluster, roles) = Cluster::of_three().await;
+    let mut app = App::of(&cluster, roles.primary).await;
+    let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+    let mut primary =
+        Connection::open((cluster.ip(roles.primary), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+
+    sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
+    let has_stopped = || cluster.log(roles.primary).contains("the sync is behind");
+    let writing = async {
+        while !cluster.log(roles.primary).contains("the sync has caught up") {
+            app.call("INCR n").await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let catching_up = async {
+        wait_until("a write waits", async || {
+            let is_waiting = !primary.call(&["INFO", "clients"]).await.unwrap().contains("blocked_clients:0");
+            (has_stopped() && is_waiting).then_some(())
+        })
+        .await;
+        sync.call(&["CLIENT", "UNPAUSE"]).await.unwrap();
+    };
+    tokio::join!(writing, catching_up);
 }
 
 #[tokio::test]
