@@ -31,13 +31,12 @@ impl Check {
         }
 
         let mut findings = daemon::check_machine(&options, true)?;
-        if options.has_run() && !self.before_install {
+        if !self.before_install {
             findings.extend(other_hosts::join_problems(&options, host_key()).await);
             let links = other_hosts::links().await?;
             links.iter().for_each(|link| warn(&format!("Link to {link}")));
             findings.extend(links.iter().filter_map(Link::finding));
-        }
-        if !self.before_install {
+
             // Catching Ctrl-C lets the trial, which takes a moment, remove its mounts.
             let _interrupts = signal(SignalKind::interrupt())?;
             findings.extend(daemon::try_a_job(&options).await?);

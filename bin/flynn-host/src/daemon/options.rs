@@ -181,7 +181,7 @@ impl Options {
     }
 
     /// Whether a daemon of any version has run with this state.
-    pub(crate) fn has_run(&self) -> bool {
+    pub(super) fn has_run(&self) -> bool {
         self.state.exists()
     }
 }

@@ -27,7 +27,7 @@ use crate::components::{COMPONENTS, Component};
 use crate::probe;
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-const KEY_REQUIRED: &str = "Send the STATUS_KEY, or add your private network to the router's PRIVATE_CLIENTS.\n";
+const KEY_REQUIRED: &str = "Send the STATUS_KEY, or add your own private address to the router's PRIVATE_CLIENTS. Never add a load balancer's.\n";
 
 /// The service's settings.
 #[derive(Clone, Debug)]
