@@ -242,6 +242,11 @@ impl Cluster {
         network::drop_packets(self.hub_id, percent)
     }
 
+    /// Silently drops the larger packets between hosts, until the next call of [`Self::drop_packets`].
+    pub fn drop_packets_above(&self, bytes: u32) -> anyhow::Result<()> {
+        network::drop_packets_above(self.hub_id, bytes)
+    }
+
     /// Removes all partitions.
     pub fn heal(&self) -> anyhow::Result<()> {
         network::heal_all(self.hub_id)

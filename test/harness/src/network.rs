@@ -186,6 +186,10 @@ pub(crate) fn drop_packets(hub: ProcessId, percent: u8) -> anyhow::Result<()> {
     nft(hub, &commands)
 }
 
+pub(crate) fn drop_packets_above(hub: ProcessId, bytes: u32) -> anyhow::Result<()> {
+    nft(hub, &format!("add rule bridge partitions loss ip length > {bytes} drop\n"))
+}
+
 /// Gives a running host another address.
 pub(crate) fn readdress(host: ProcessId, from: Ipv4Addr, to: Ipv4Addr) -> anyhow::Result<()> {
     let commands =

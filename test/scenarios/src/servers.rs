@@ -23,6 +23,7 @@ const COMPONENTS: [&str; 7] =
 #[derive(Debug)]
 pub struct Servers {
     pub platform: Platform,
+    command_timeout: Duration,
 }
 
 impl Servers {
@@ -36,7 +37,9 @@ impl Servers {
         let root_image = Some(crate::image::server_root()?);
         let options =
             ClusterOptions { hosts, daemon, root_image, network, start_daemons: false, ..ClusterOptions::default() };
-        Ok(Self { platform: Platform::installed_on(Cluster::up(options)?) })
+        // Each statement of the controller waits for a distant host.
+        let command_timeout = if network.round_trip.is_zero() { UPDATE_TIMEOUT } else { UPDATE_TIMEOUT * 3 };
+        Ok(Self { platform: Platform::installed_on(Cluster::up(options)?), command_timeout })
     }
 
     /// The output of `script/release`. The servers see it too.
@@ -93,7 +96,7 @@ impl Servers {
     pub fn command(&self, host: usize, line: &str) -> anyhow::Result<Command> {
         let mut command = self.platform.cluster.host(host).command_in("timeout")?;
         let line = format!("exec 2>&1 </dev/null; cd {}; {line}", self.dist().display());
-        command.args([&UPDATE_TIMEOUT.as_secs().to_string(), "bash", "-ec", &line]);
+        command.args([&self.command_timeout.as_secs().to_string(), "bash", "-ec", &line]);
         Ok(command)
     }
 

@@ -335,9 +335,9 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::CookieKey;
     use crate::source::file;
     use crate::table::DEFAULT_PORTS;
-    use crate::{CookieKey, Limits};
 
     fn route_to(service: &str) -> crate::source::Change {
         let text = format!(

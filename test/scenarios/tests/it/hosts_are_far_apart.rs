@@ -50,8 +50,7 @@ fn a_distant_host_that_was_away_catches_up_and_the_check_names_a_bad_link() {
 
     // The network carries less than the hosts' interfaces claim.
     cluster.drop_packets(0).unwrap();
-    let port = cluster.hosts().position(|host| host.id() == id).unwrap();
-    cluster.run_at_hub(&format!("ip link set h{port} mtu 1200")).unwrap();
+    cluster.drop_packets_above(1200).unwrap();
     assert_contains(&check_after(writer, "true").1, &[&format!("large packets do not reach {id}")]);
     cluster.down().unwrap();
 }

@@ -4,7 +4,7 @@
 //! pause doubles with each failure. A stranger cannot lock anybody out: an address that has not failed always gets an attempt,
 //! and a browser in which the person has logged in before counts only its own failures.
 //!
-//! Behind a load balancer that hides their addresses, strangers cannot be told apart. Their failures then count against the
+//! Behind a load balancer that hides their addresses, all strangers look alike. Their failures then count against the
 //! account alone, so they pause only the new browsers of the account that they guess at.
 
 use std::net::{IpAddr, Ipv6Addr};

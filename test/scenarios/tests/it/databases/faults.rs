@@ -26,13 +26,14 @@ fn cut_power(app: &DatabaseApp<'_>, host: usize) {
 #[test]
 fn an_app_without_timeouts_goes_on_when_the_primary_of_each_engine_loses_its_host() {
     let options = ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() };
-    let platform = cluster(options, IMAGES, None);
+    let images = [IMAGES, &["mongodb"]].concat();
+    let platform = cluster(options, &images, None);
     let user = User::at(&platform).unwrap();
     let app = DatabaseApp::start(&platform, &user).unwrap();
 
     // Primaries that share a host are struck by the same power cut.
     let mut remaining: Vec<_> = app.instances.keys().copied().collect();
-    assert_eq!(remaining.len(), IMAGES.len());
+    assert_eq!(remaining.len(), images.len());
     let mut has_spared_postgres = false;
     while let Some(provider) = remaining.pop() {
         app.wait_until_whole().unwrap();
