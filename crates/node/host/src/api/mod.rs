@@ -56,7 +56,7 @@ fn guarded_endpoints() -> Endpoints<Arc<Host>> {
         .route(Method::POST, "/host/update", Allow::HOST_CONTROLLERS, update::update)
         .route(Method::GET, "/host/router/events", Allow::HOST_CONTROLLERS, router::events)
         .route(Method::GET, "/host/connections", Allow::HOST_CONTROLLERS, connections::list)
-        .route(Method::POST, flynn_network::ResetNotice::PATH, Allow::Hosts, connections::reset)
+        .route(Method::POST, flynn_network::ResetNotice::PATH, Allow::HOST_CONTROLLERS, connections::reset)
         .route(Method::GET, "/host/metrics", Allow::HOST_CONTROLLERS, history::metrics)
         .route(Method::GET, "/host/logs/{app}", Allow::HOST_CONTROLLERS, history::logs)
         .route(Method::GET, "/host/logs/{app}/range", Allow::HOST_CONTROLLERS, history::log_range)
