@@ -1,4 +1,4 @@
-//! Tells the router which addresses belong to the cluster's own hosts and containers.
+//! Passes the addresses of the cluster's own hosts and containers to the router.
 
 use std::sync::Arc;
 

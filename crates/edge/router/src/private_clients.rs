@@ -1,4 +1,4 @@
-//! Tells the clients on private networks from load balancers, which give all visitors their own private address.
+//! Distinguishes clients on private networks from load balancers, whose private address all visitors share.
 //!
 //! A private address stands for itself if it belongs to the cluster, comes from a PROXY header or a trusted proxy, or is
 //! listed in [`Settings::private_clients`]. Any other is *unlisted*, and gets nothing that is meant for private clients.
