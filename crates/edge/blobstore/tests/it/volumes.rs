@@ -128,6 +128,33 @@ async fn replicas_of_a_lost_host_are_restored_elsewhere_and_removed_when_it_retu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_stalls_after_its_heartbeat_does_not_count_itself_as_lost() {
+    let (database, [host]) = cluster::<1>().await;
+    let mut connection = database.connect().await;
+
+    // Each heartbeat is older than `lost_after` by the time its instance looks for lost hosts.
+    let stall = "CREATE TABLE updates (lost boolean);
+        CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            NEW.seen_at = now() - interval '3 seconds';
+            INSERT INTO updates VALUES (NEW.lost);
+            RETURN NEW;
+        END $$;
+        CREATE TRIGGER stall BEFORE UPDATE ON volumes FOR EACH ROW EXECUTE FUNCTION stall()";
+    sqlx::raw_sql(stall).execute(&mut connection).await.unwrap();
+
+    // An instance looks for lost hosts only from its fifth heartbeat on.
+    flynn_test_support::wait::until("seven heartbeats", flynn_test_support::timeout::seconds(60), async || {
+        let updates = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM updates");
+        updates.fetch_one(&mut connection).await.unwrap() >= 7
+    })
+    .await;
+
+    let was_lost = sqlx::query_scalar::<_, bool>("SELECT bool_or(lost) FROM updates");
+    assert!(!was_lost.fetch_one(&mut connection).await.unwrap());
+    host.blobstore.put("/f", "new", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn uploads_are_refused_while_the_second_host_is_briefly_unreachable() {
     let (database, [first, second]) = cluster::<2>().await;
     first.blobstore.put("/f", "old", &[]).await;

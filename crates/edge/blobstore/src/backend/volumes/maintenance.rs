@@ -95,7 +95,7 @@ impl Volumes {
             None => self.register(own).await.map_err(|err| Error::Content { object: own.id.to_string(), err })?,
         }
         if healthy_since.elapsed() > after {
-            for host in rows::mark_lost(pool, name, after).await? {
+            for host in rows::mark_lost(pool, name, own.id, after).await? {
                 warn!(host, "host marked as lost: replicating its files to other hosts");
             }
         }

@@ -212,12 +212,17 @@ pub(super) async fn leave(pool: &PgPool, volume: Uuid) -> Result<()> {
 }
 
 /// Marks volumes without a heartbeat for `after` as lost. Returns their hosts.
-pub(super) async fn mark_lost(pool: &PgPool, backend: &str, after: Duration) -> Result<Vec<String>> {
+///
+/// The silence is measured up to the last heartbeat of `own`. Otherwise, an instance that stalls between its heartbeat
+/// and this statement would mark itself, and all that stalled with it.
+pub(super) async fn mark_lost(pool: &PgPool, backend: &str, own: Uuid, after: Duration) -> Result<Vec<String>> {
     let update = sqlx::query_scalar(
         "UPDATE volumes SET lost = true
-         WHERE backend = $1 AND NOT lost AND seen_at < now() - make_interval(secs => $2) RETURNING host",
+         WHERE backend = $1 AND NOT lost
+             AND seen_at < (SELECT seen_at FROM volumes WHERE volume_id = $2) - make_interval(secs => $3)
+         RETURNING host",
     );
-    let update = update.bind(backend).bind(after.as_secs_f64());
+    let update = update.bind(backend).bind(own).bind(after.as_secs_f64());
     update.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
