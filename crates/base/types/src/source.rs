@@ -42,9 +42,14 @@ pub const SCHEDULES_DIGEST: &str = "app-json.cron";
 /// How long a receiver that is being stopped goes on with its pushes and builds.
 pub const RECEIVER_GRACE_PERIOD: Duration = Duration::from_secs(300);
 
-/// Returns the time between SIGTERM and SIGKILL if the app's jobs are receivers, which need more than other jobs.
+/// The name of the receivers' app, and of their service.
+pub const RECEIVER_SERVICE: &str = "gitreceive";
+
+/// Returns the time between SIGTERM and SIGKILL if the app's jobs finish running pushes, and so need more than other jobs.
+/// Those are the receivers, and the routers in front of them.
 pub fn receiver_stop_timeout(app: &App) -> Option<Duration> {
-    (app.is_system() && app.name == "gitreceive").then_some(RECEIVER_GRACE_PERIOD)
+    let carries_pushes = app.is_system() && [RECEIVER_SERVICE, "router"].contains(&app.name.as_str());
+    carries_pushes.then_some(RECEIVER_GRACE_PERIOD)
 }
 
 /// Whether a build's author is a webhook, which signs as in `GitHub user ann`.

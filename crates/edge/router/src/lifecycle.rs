@@ -9,11 +9,13 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use flynn_http::ServerOptions;
 use flynn_telemetry::Metrics;
+use flynn_types::source::RECEIVER_GRACE_PERIOD;
 use futures_util::Stream;
 use rustls::server::ProducesTickets;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -36,6 +38,7 @@ use crate::worker_thread;
 
 /// How long workers may take to notice that they were cut off.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+const PUSH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an idle connection may still send a request if there is no successor. Short, because the parent process is
 /// waiting for this one to exit.
 const LAST_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -72,6 +75,7 @@ impl Router {
             platform_api: Default::default(),
             private_clients: Arc::default(),
             controller_status: Arc::default(),
+            receivers: Default::default(),
             drain: OnceLock::new(),
             https_port: OnceLock::new(),
             draining: CancellationToken::new(),
@@ -284,7 +288,7 @@ impl RunningRouter {
     }
 
     /// Shuts down: stops accepting, lets requests finish for at most [`Limits::drain`](crate::Limits::drain), then
-    /// closes the remaining connections.
+    /// closes the remaining connections. A running push extends that time to [`RECEIVER_GRACE_PERIOD`].
     pub fn drain(self) -> impl Future<Output = ()> {
         let busy = self.router.shared.settings.limits.drain;
         self.shut_down(Drain { handed_over: false, idle: LAST_REQUEST_GRACE_PERIOD, busy })
@@ -312,8 +316,12 @@ impl RunningRouter {
                     }
                 }
             });
-            let in_time = shared.force_close.run_until_cancelled(tokio::time::timeout(drain.busy, &mut joined)).await;
-            if !matches!(in_time, Some(Ok(_))) {
+            let has_ended = tokio::select! {
+                _ = &mut joined => true,
+                () = wait_until_drain_expires(shared, drain) => false,
+                () = shared.force_close.cancelled() => false,
+            };
+            if !has_ended {
                 info!("closing connections that outlast the drain");
                 shared.force_close.cancel();
                 if tokio::time::timeout(WORKER_EXIT_TIMEOUT, joined).await.is_err() {
@@ -328,6 +336,23 @@ impl RunningRouter {
             info!("router has ended");
         }
     }
+}
+
+/// Waits until the connections of a draining router have had their time. A push gets as long as its receiver would give it,
+/// because an update replaces the routers too, and a build ends when git loses its connection.
+async fn wait_until_drain_expires(shared: &Shared, drain: Drain) {
+    let push_deadline = Instant::now() + RECEIVER_GRACE_PERIOD;
+    tokio::time::sleep(drain.busy).await;
+
+    if !shared.has_running_push() {
+        return;
+    }
+
+    while shared.has_running_push() && Instant::now() < push_deadline {
+        tokio::time::sleep(PUSH_POLL_INTERVAL).await;
+    }
+    // The end of the output may still be on its way to git.
+    tokio::time::sleep(drain.idle).await;
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! State shared by all worker threads.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::event_stream::Events;
@@ -12,6 +13,7 @@ use crate::guard::ConnectionLimiter;
 use crate::http::platform_api::PlatformApiGuard;
 use crate::metrics::RouterMetrics;
 use crate::private_clients::PrivateClients;
+use crate::service_backends::Service;
 use crate::settings::Settings;
 use crate::source::controller::ControllerStatus;
 use crate::table::Table;
@@ -52,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) private_clients: Arc<PrivateClients>,
     /// Used only if routes come from the controller.
     pub(crate) controller_status: Arc<ControllerStatus>,
+    /// The service that receives pushes, while a route names it.
+    pub(crate) receivers: Mutex<Weak<Service>>,
     /// Set before `draining` is cancelled.
     pub(crate) drain: OnceLock<Drain>,
     /// The default port of HTTPS, as soon as it is bound.
@@ -66,6 +70,12 @@ impl Shared {
     pub(crate) fn is_draining(&self) -> bool {
         // Asking the token would take a lock that all workers share.
         self.drain.get().is_some()
+    }
+
+    /// Whether a request to a receiver is running, such as a `git push`.
+    pub(crate) fn has_running_push(&self) -> bool {
+        let Some(receivers) = self.receivers.lock().upgrade() else { return false };
+        receivers.members().backends.iter().any(|backend| backend.has_requests())
     }
 
     pub(crate) fn start_drain(&self, drain: Drain) {

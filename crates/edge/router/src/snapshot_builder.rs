@@ -359,6 +359,9 @@ impl SnapshotBuilder {
             service.update(&current.instances, current.leader);
         }
         self.services.insert(Arc::clone(&service.name), Arc::clone(&service));
+        if name == flynn_types::source::RECEIVER_SERVICE {
+            *self.shared.receivers.lock() = Arc::downgrade(&service);
+        }
         service
     }
 

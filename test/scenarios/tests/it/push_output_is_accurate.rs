@@ -140,7 +140,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_push_outlives_the_replacement_of_its_receiver() {
+    fn a_push_outlives_the_replacement_of_its_router_and_its_receiver() {
         let platform = Platform::up(ClusterOptions::default()).unwrap();
         let user = User::at(&platform).unwrap();
         let site = Repository::new(&platform, &user, "shop");
@@ -152,7 +152,9 @@ mod slow {
         let output = site.run(
             "git push flynn main >../push 2>&1 & pushed=$!
             until grep -q migrating ../push; do kill -0 $pushed; sleep 0.1; done
+            flynn -a router env set TRIAL=1 & replaced=$!
             flynn -a gitreceive env set TRIAL=1
+            wait $replaced
             wait $pushed || { cat ../push; exit 1; }
             cat ../push",
         );

@@ -26,7 +26,7 @@ pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<R
     };
 
     let app = queries::app(&context.pool, &deployment.app).await.map_err(Interrupted::Database)?;
-    // An old receiver finishes its pushes after SIGTERM, which may take longer than a step of a deployment.
+    // An old receiver or router finishes its pushes after SIGTERM, which may take longer than a step of a deployment.
     plan.drain_timeout = flynn_types::source::receiver_stop_timeout(&app).unwrap_or_default();
     if !app.is_system() {
         plan.is_user_app = true;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 /// This service's name in discoverd. Its document maps each locked app to the job that holds the lock.
-pub(crate) const SERVICE: &str = "gitreceive";
+pub(crate) const SERVICE: &str = flynn_types::source::RECEIVER_SERVICE;
 const JOB_ID: &str = "FLYNN_JOB_ID";
 /// How long to wait for a lock. Its holder may have responded already and only be cleaning up: git sends two requests
 /// for a large push, and users push again at once.

@@ -100,6 +100,10 @@ impl Backend {
     }
 
     /// Whether it gets no new requests.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.load.load(Ordering::SeqCst) > 0
+    }
+
     pub(crate) fn is_removed(&self) -> bool {
         self.removed.load(Ordering::Relaxed)
     }

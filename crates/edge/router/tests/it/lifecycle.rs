@@ -117,3 +117,31 @@ async fn tunnels_end_with_the_drain() {
     within(rig.serving.drain()).await;
     assert!(client.is_closed().await);
 }
+
+#[tokio::test]
+async fn a_push_outlasts_the_drain_of_its_router() {
+    const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
+    // A receiver prints progress for ten times as long as other requests get.
+    let receiver = Backend::scripted(async |mut backend| {
+        backend.head_of_request().await;
+        backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await;
+        for _ in 0..10 {
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+            backend.send("1\r\n.\r\n").await;
+        }
+        backend.send("0\r\n\r\n").await;
+    })
+    .await;
+    let settings = Settings { limits: Limits { drain: DRAIN_TIMEOUT, ..Limits::default() }, ..settings() };
+    let services = vec![members("gitreceive", &[receiver.address])];
+    let rig = Rig::with(settings, vec![route("git.example.com", "gitreceive")], services).await;
+    let mut git = rig.client().await;
+    git.send("POST /shop.git/git-receive-pack HTTP/1.1\r\nHost: git.example.com\r\nContent-Length: 0\r\n\r\n").await;
+    eventually(1, async || receiver.connections()).await;
+
+    let drain = tokio::spawn(rig.serving.drain());
+
+    let response = git.response(false).await;
+    assert_eq!((response.text().as_str(), response.is_complete), ("..........", true));
+    within(drain).await.expect("the drain ends with the push");
+}
