@@ -57,6 +57,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Err(Failure::new("App release has no image, push a release first"));
     }
 
+    // People run commands to find out why a deployment is stuck, so this one must not wait for it.
+    if arguments.value("--release").is_none() && controller.is_deploying(app).await.unwrap_or_default() {
+        output::message(&format!("{app} is being deployed, so this job still gets the previous code and variables."));
+    }
+
     let mut volume = arguments.value("--volume").map(str::to_owned);
     if volume.is_none() && job.args.first().is_some_and(|command| command == "release") {
         volume = controller.app(app).await?.unwrap_or_default().meta.remove(app_meta::RELEASE_VOLUME);

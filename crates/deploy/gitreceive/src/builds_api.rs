@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::build::log_store;
 use crate::config::Config;
-use crate::deploy::next_release;
+use crate::deploy::{next_release, rollout};
 use crate::deploy_request::DeployRequest;
 use crate::git;
 use crate::git::export_commit::{GitLocation, Origin};
@@ -119,6 +119,11 @@ async fn rebuild_and_deploy(
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), String> {
+    // During a rollback, the app still has the release whose commit must not be built again.
+    let waiting = rollout::wait_for_other_deployments(&config.controller, app, out);
+    let Some(waited) = cancelled.run_until_cancelled(out.explain_silences(waiting)).await else { return Ok(()) };
+    waited.map_err(|err| describe(&err))?;
+
     let release = config.controller.app_release(&app.id).await.map_err(|err| describe(&err))?;
     let meta = release.map(|release| release.meta).unwrap_or_default();
     let Some(source) = meta.get(release_meta::SOURCE) else {

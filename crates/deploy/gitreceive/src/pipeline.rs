@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_tasks::blocking;
-use flynn_types::controller::{App, NewJob, Processes, Release, release_meta};
+use flynn_types::controller::{App, NewJob, ProcessType, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
 use flynn_types::router::{Route, RouteKind};
@@ -77,6 +77,10 @@ async fn build_and_deploy(
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
     let controller = &config.controller;
+    // A build compiles variables in, so it needs those that a running deployment is setting.
+    let waited = cancelled.run_until_cancelled(rollout::wait_for_other_deployments(controller, app, out)).await;
+    waited.ok_or(ReceiveError::Cancelled)??;
+
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     let stack = config.stacks.for_release(previous.as_ref())?;
     let start = Instant::now();
@@ -112,11 +116,7 @@ async fn build_and_deploy(
     out.waits_for("the controller");
     // The app's environment or limits may have changed during the build.
     rollout::wait_for_other_deployments(controller, app, out).await?;
-    if let Some(earlier_builds) = &earlier_builds
-        && is_overtaken(controller, app, earlier_builds).await
-    {
-        return Err(ReceiveError::Overtaken);
-    }
+    check_not_overtaken(controller, app, earlier_builds.as_deref()).await?;
 
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     let mut next = next_release::next(app, previous.as_ref(), &request.changes, stack.name, &result, artifacts);
@@ -143,7 +143,10 @@ async fn build_and_deploy(
     initial.extend(setup.map(|setup| setup.counts(&next, out)).unwrap_or_default());
 
     let deployed = async {
-        run_release_command(config, app, &next, out).await?;
+        if let Some(command) = next.processes.get(RELEASE_PHASE) {
+            run_release_command(config, app, &next, command, out).await?;
+            check_not_overtaken(controller, app, earlier_builds.as_deref()).await?;
+        }
         Ok(rollout::deploy(controller, app, running.is_none().then_some(&initial), &next, out, cancelled).await?)
     };
     if let Err(err) = deployed.await {
@@ -178,14 +181,23 @@ async fn build_and_deploy(
     Ok(())
 }
 
-/// Whether a build that began after this one has created its release. The push lock usually prevents that, but a receiver
+/// Fails if a build that began after this one has created its release. The push lock usually prevents that, but a receiver
 /// that is being replaced loses its locks while it finishes its pushes.
-pub(crate) async fn is_overtaken(controller: &Client, app: &App, earlier_builds: &[Build]) -> bool {
+pub(crate) async fn check_not_overtaken(
+    controller: &Client,
+    app: &App,
+    earlier_builds: Option<&[Build]>,
+) -> Result<(), ReceiveError> {
+    // A controller of an earlier version records no builds.
+    let Some(earlier_builds) = earlier_builds else { return Ok(()) };
+
     let mut builds = controller.builds(&app.id).await.unwrap_or_default();
     builds.retain(|build| earlier_builds.iter().all(|earlier| earlier.id != build.id));
-    builds
-        .iter()
-        .any(|build| !build.release.is_empty() && matches!(build.state, BuildState::Running | BuildState::Succeeded))
+    builds.retain(|build| matches!(build.state, BuildState::Running | BuildState::Succeeded));
+    if builds.iter().any(|build| !build.release.is_empty()) {
+        return Err(ReceiveError::Overtaken);
+    }
+    Ok(())
 }
 
 /// A push whose web job did not start does not count, although its release stays.
@@ -259,8 +271,13 @@ fn seconds(time: Duration) -> String {
 }
 
 /// Runs the release phase, such as database migrations, before the deployment.
-async fn run_release_command(config: &Config, app: &App, release: &Release, out: &Output) -> Result<(), ReceiveError> {
-    let Some(process) = release.processes.get(RELEASE_PHASE) else { return Ok(()) };
+async fn run_release_command(
+    config: &Config,
+    app: &App,
+    release: &Release,
+    process: &ProcessType,
+    out: &Output,
+) -> Result<(), ReceiveError> {
     out.print_line("-----> Running the release command...");
     let job = NewJob {
         release_id: release.id.clone(),

@@ -19,9 +19,11 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::deploy::volume_checks;
+use crate::error::ReceiveError;
 use crate::{Changes, Config, DeployRequest, ServerConfig, Stacks, pipeline, serve};
 
 const BUILDS: &str = "/shop.git/builds";
+const REPOSITORY_URL: &str = "https://example.com/site.git";
 
 struct Rig {
     company: Company,
@@ -81,6 +83,18 @@ impl Rig {
         Self { company, controller, receiver: flynn_http::Client::new(&url).with_basic_auth(KEY), dir }
     }
 
+    /// Creates a release whose code was fetched from a repository.
+    async fn fetched_release(&self, commit: &str) -> Release {
+        let source = format!("git {REPOSITORY_URL}");
+        let meta = Changes::for_git(&[(release_meta::SOURCE, &source), (release_meta::COMMIT, commit)]).meta;
+        let release = Release { id: String::new(), meta, ..self.company.release.clone() };
+        self.controller.create_release(&release).await.unwrap()
+    }
+
+    async fn set_release(&self, release: &Release) {
+        self.company.controller.put("/apps/shop/release", &json!({ "id": release.id })).await.json::<Value>();
+    }
+
     async fn begin_push(&self) -> Build {
         self.controller.create_build("shop", &Source { kind: SourceKind::Push, ..Source::default() }).await.unwrap()
     }
@@ -95,23 +109,46 @@ impl Rig {
 #[tokio::test]
 async fn building_fetched_code_again_takes_the_running_commit_and_shows_a_crash_line_by_line() {
     let rig = Rig::start().await;
-    let (url, commit) = ("https://example.com/site.git", "a".repeat(40));
-    let meta = Changes::for_git(&[(release_meta::SOURCE, &format!("git {url}")), (release_meta::COMMIT, &commit)]).meta;
-    let release = Release { id: String::new(), meta, ..rig.company.release.clone() };
-    let release = rig.controller.create_release(&release).await.unwrap();
-    rig.company.controller.put("/apps/shop/release", &json!({ "id": release.id })).await.json::<Value>();
+    let commit = "a".repeat(40);
+    rig.set_release(&rig.fetched_release(&commit).await).await;
 
     let mut events = rig.receiver.post_events::<String>(BUILDS).await.unwrap();
     assert!(events.next().await.unwrap().unwrap().contains("is queued"));
     assert!(events.next().await.unwrap().unwrap().contains("Still waiting for earlier builds"));
     let build = rig.controller.claim_build().await.unwrap().unwrap().build;
-    assert_eq!(build.source, Source { kind: SourceKind::Git, location: url.to_owned(), branch: commit });
+    assert_eq!(build.source, Source { kind: SourceKind::Git, location: REPOSITORY_URL.to_owned(), branch: commit });
     rig.fail(&build, "web crashed\n  first line\n  second line").await;
 
     let mut rest: Vec<_> = events.collect().await;
     assert!(rest.pop().unwrap().unwrap_err().to_string().ends_with("web crashed"));
     let output: String = rest.into_iter().flatten().collect();
     assert!(output.ends_with("compiling\nERROR: web crashed\n  first line\n  second line\n"), "{output}");
+}
+
+#[tokio::test]
+async fn building_again_during_a_rollback_takes_the_commit_that_returns() {
+    let rig = Rig::start().await;
+    let good_commit = "a".repeat(40);
+    let good = rig.fetched_release(&good_commit).await;
+    let bad = rig.fetched_release(&"b".repeat(40)).await;
+    rig.set_release(&bad).await;
+    let formation = format!("/apps/shop/formations/{}", bad.id);
+    rig.company.controller.put(&formation, &json!({ "processes": { "web": 1 } })).await.json::<Value>();
+    rig.company.controller.post("/apps/shop/deploy", &json!({ "id": good.id })).await.json::<Value>();
+
+    let mut events = rig.receiver.post_events::<String>(BUILDS).await.unwrap();
+    assert!(events.next().await.unwrap().unwrap().contains("Waiting for the end of another deployment"));
+
+    // There is no worker, so the test ends the rollback.
+    let mut sql = rig.company.controller.database.connect().await;
+    let finish = format!(
+        "UPDATE apps SET release_id = '{}' WHERE name = 'shop'; UPDATE deployments SET finished_at = now()",
+        good.id
+    );
+    sqlx::raw_sql(sqlx::AssertSqlSafe(finish)).execute(&mut sql).await.unwrap();
+
+    while !events.next().await.unwrap().unwrap().contains("is queued") {}
+    assert_eq!(rig.controller.claim_build().await.unwrap().unwrap().build.source.branch, good_commit);
 }
 
 #[tokio::test]
@@ -146,13 +183,14 @@ async fn a_push_during_an_update_does_not_replace_a_later_push() {
     let rig = Rig::start().await;
     let earlier = [rig.begin_push().await];
     let later = rig.begin_push().await;
-    assert!(!pipeline::is_overtaken(&rig.controller, &rig.company.shop, &earlier).await);
+    pipeline::check_not_overtaken(&rig.controller, &rig.company.shop, Some(&earlier)).await.unwrap();
 
     let release = rig.company.release.id.clone();
     let progress = BuildProgress { number: 1, state: BuildState::Succeeded, release, ..Default::default() };
     rig.controller.report_build(&later.id, &progress).await.unwrap();
 
-    assert!(pipeline::is_overtaken(&rig.controller, &rig.company.shop, &earlier).await);
+    let checked = pipeline::check_not_overtaken(&rig.controller, &rig.company.shop, Some(&earlier)).await;
+    assert!(matches!(checked, Err(ReceiveError::Overtaken)), "{checked:?}");
 }
 
 #[tokio::test]

@@ -52,19 +52,14 @@ pub(crate) async fn wait_for_other_deployments(
     out: &Output,
 ) -> Result<(), DeployError> {
     let mut is_reported = false;
-    loop {
-        let deployments =
-            controller.deployments(&app.id).await.map_err(controller_error("find the app's deployments"))?;
-        // The newest comes first, and only one runs at a time.
-        if deployments.first().is_none_or(|newest| newest.finished_at.is_some_and(|at| at.is_set())) {
-            return Ok(());
-        }
+    while controller.is_deploying(&app.id).await.map_err(controller_error("find the app's deployments"))? {
         if !std::mem::replace(&mut is_reported, true) {
             out.print_line("-----> Waiting for the end of another deployment...");
             out.waits_for("the other deployment");
         }
         tokio::time::sleep(DEPLOYMENT_INTERVAL).await;
     }
+    Ok(())
 }
 
 /// Returns a release's formation, or `None` if it was never scaled.
