@@ -79,6 +79,10 @@ impl Step {
         Self { progress: Progress::running(format!("waiting: {reason}")), action: None }
     }
 
+    fn wait_for_one_off_job(job: &Job) -> Self {
+        Self::wait(&format!("the one-off job {0} still runs; flynn-host stop {0} ends it", job.id))
+    }
+
     fn end(outcome: Outcome, text: String) -> Self {
         Self { progress: Progress { text, outcome }, action: None }
     }
@@ -247,7 +251,7 @@ fn restart_cache(view: &View, host: &str, job: &Job) -> Option<Step> {
 
 fn wait_for(view: &View, job: &Job) -> Option<Step> {
     if job.kind.is_empty() {
-        return Some(Step::wait(&format!("the one-off job {0} still runs; flynn-host stop {0} ends it", job.id)));
+        return Some(Step::wait_for_one_off_job(job));
     }
     let stays = view.process(&job.app, &job.kind).is_some() && process_to_move(view, job).is_none();
     (!stays).then(|| Step::wait(&format!("{} is being replaced", view.name(&job.app, &job.kind))))

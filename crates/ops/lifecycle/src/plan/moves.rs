@@ -40,10 +40,21 @@ pub(super) fn begin(view: &View, source: &str) -> Option<Step> {
     let Some(target) = view.targets_for(first).min_by_key(load) else {
         return Some(Step::end(Outcome::Blocked, format!("no other host can take the volume of {name}")));
     };
+    // The move's tags would keep a crashed job from restarting for as long as the one-off job runs.
+    if let Some(step) = wait_for_one_off_job(&view.hosts[source], |id| of_type().any(|volume| volume.id == id)) {
+        return Some(step);
+    }
+
     let volumes =
         of_type().filter(is_here).map(|volume| (volume.id.clone(), uuid::Uuid::new_v4().to_string())).collect();
     let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, is_copied: false };
     Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(COPYING)))
+}
+
+/// A release command or a scheduled job may be changing the volume's files, and nothing would repeat it after a stop.
+fn wait_for_one_off_job(host: &Host, is_moving: impl Fn(&str) -> bool) -> Option<Step> {
+    let mut one_off_jobs = host.jobs.iter().filter(|job| job.kind.is_empty());
+    one_off_jobs.find(|job| job.volumes.iter().any(|id| is_moving(id))).map(Step::wait_for_one_off_job)
 }
 
 fn count_missing_tags(source: &Host, target: &Host) -> usize {
@@ -89,6 +100,9 @@ impl Move {
         if !self.is_copied {
             if !may_copy || !target.is_some_and(|target| target.takes_jobs) {
                 return give_up();
+            }
+            if let Some(step) = wait_for_one_off_job(&view.hosts[&self.source], |id| self.has_source(id)) {
+                return step;
             }
             let user =
                 view.hosts[&self.source].jobs.iter().find(|job| job.volumes.iter().any(|id| self.has_source(id)));

@@ -136,6 +136,22 @@ fn a_peer_hands_over_and_gets_a_new_volume_only_on_a_host_without_one() {
 }
 
 #[test]
+fn a_drain_lets_a_migration_on_the_volume_finish_and_keeps_the_app_running_meanwhile() {
+    for actions_before_the_migration in [0, 1] {
+        let mut view = with_box();
+        run(&mut view, actions_before_the_migration);
+        let migration = Job { id: "a-2".into(), app: "box".into(), kind: String::new(), volumes: vec!["data".into()] };
+        host(&mut view, "a").jobs.push(migration);
+
+        assert_eq!(run(&mut view, 9), "waiting: the one-off job a-2 still runs; flynn-host stop a-2 ends it");
+        assert_eq!(view.hosts["a"].jobs.len(), 2);
+
+        host(&mut view, "a").jobs.pop();
+        assert!(run(&mut view, 9).starts_with("a is drained"));
+    }
+}
+
+#[test]
 fn a_drain_stops_and_names_what_fits_nowhere() {
     let mut view = cluster(&["a", "b", "c"]);
     set_draining(&mut view, "b", true);
