@@ -1,19 +1,34 @@
 //! Passes the files of a volume to the user of the job that mounts it.
 //!
 //! The owner of a volume's top folder is its former user. That folder changes last, so the next start finishes an interrupted
-//! change.
+//! change. While the files change, an extended attribute of that folder names their new owner. With it, a rollback takes
+//! back the files of a change that has not finished.
 
+use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 
 use flynn_types::host::{Job, metadata};
-use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Stat, Uid, chownat, fstat, open, openat, statat};
+use parking_lot::Mutex;
+use rustix::fs::{
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, XattrFlags, chownat, fgetxattr, fremovexattr, fsetxattr, fstat,
+    open, openat, statat,
+};
 use rustix::io::Errno;
 
 /// Each level holds one of the daemon's file descriptors.
 const MAX_DEPTH: usize = 256;
+/// Holds `UID:GID`. Jobs can neither see nor change attributes of the `trusted` namespace.
+const NEXT_OWNER_ATTRIBUTE: &str = "trusted.flynn.next-owner";
+
+#[derive(Clone, Copy)]
+struct Owner {
+    uid: u32,
+    gid: u32,
+}
 
 /// The user of a job that does not start as root.
 #[derive(Clone, Copy)]
@@ -36,23 +51,47 @@ impl VolumeUser {
 
     /// Makes this user the owner of a new volume, or of the files that belong to the volume's former user.
     pub(super) fn take_over(self, volume: &Path) -> io::Result<()> {
+        // The start of a job can be cancelled, but this function continues on its thread.
+        let lock = lock_of(volume);
+        let _guard = lock.lock();
+
         let top = open(volume, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        let former = fstat(&top)?;
-        if former.st_uid == self.uid {
+        let stat = fstat(&top)?;
+        let former = Owner { uid: stat.st_uid, gid: stat.st_gid };
+        if self.takes_existing_files {
+            self.undo_unfinished_change(top.as_fd(), former)?;
+        }
+        if former.uid == self.uid {
             return Ok(());
         }
 
         if self.takes_existing_files {
-            self.take_contents(Dir::read_from(&top)?, &former)?;
-        } else if former.st_uid != 0 || std::fs::read_dir(volume)?.next().is_some() {
+            set_next_owner(top.as_fd(), Owner { uid: self.uid, gid: self.gid.unwrap_or(former.gid) })?;
+            if !self.take_contents(Dir::read_from(&top)?, former)? {
+                return Err(io::Error::other(format!("its folders are nested more than {MAX_DEPTH} levels deep")));
+            }
+        } else if former.uid != 0 || std::fs::read_dir(volume)?.next().is_some() {
             return Ok(());
         }
-        Ok(self.take_entry(top.as_fd(), c".", &former).map(drop)?)
+        self.take_entry(top.as_fd(), c".", former)?;
+        clear_next_owner(top.as_fd())
     }
 
+    /// Gives the files that were on their way to another user than this one back to the owner of the top folder.
+    fn undo_unfinished_change(self, top: BorrowedFd<'_>, former: Owner) -> io::Result<()> {
+        let Some(next) = next_owner(top).filter(|next| next.uid != self.uid) else { return Ok(()) };
+
+        // Folders that are too deep for this walk were too deep for the change.
+        Self { uid: former.uid, gid: Some(former.gid), ..self }.take_contents(Dir::read_from(top)?, next)?;
+        clear_next_owner(top)
+    }
+
+    /// Returns `false` if it has left out folders that are nested too deeply.
+    ///
     /// A one-off job may change the volume meanwhile. This walk therefore uses no paths and follows no links, so that it never
     /// leaves the volume.
-    fn take_contents(self, top: Dir, former: &Stat) -> io::Result<()> {
+    fn take_contents(self, top: Dir, former: Owner) -> io::Result<bool> {
+        let mut is_complete = true;
         let mut folders = vec![top];
         while let Some(folder) = folders.last_mut() {
             let Some(entry) = folder.read().transpose()? else {
@@ -71,27 +110,57 @@ impl VolumeUser {
                 Err(err) => Err(err),
             };
             match subfolder {
-                Ok(_) if folders.len() > MAX_DEPTH => {
-                    return Err(io::Error::other(format!("its folders are nested more than {MAX_DEPTH} levels deep")));
-                }
+                Ok(_) if folders.len() > MAX_DEPTH => is_complete = false,
                 Ok(subfolder) => folders.push(Dir::new(subfolder)?),
                 // The entry was deleted or replaced just now.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(err) => return Err(err.into()),
             }
         }
-        Ok(())
+        Ok(is_complete)
     }
 
     /// Changes the owner of one entry if it is the former user's, and returns the entry's type.
-    fn take_entry(self, folder: BorrowedFd<'_>, name: &CStr, former: &Stat) -> Result<FileType, Errno> {
+    fn take_entry(self, folder: BorrowedFd<'_>, name: &CStr, former: Owner) -> Result<FileType, Errno> {
         let entry = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        if entry.st_uid == former.st_uid {
-            let group = self.gid.filter(|_| entry.st_gid == former.st_gid).map(Gid::from_raw);
+        if entry.st_uid == former.uid {
+            let group = self.gid.filter(|_| entry.st_gid == former.gid).map(Gid::from_raw);
             chownat(folder, name, Some(Uid::from_raw(self.uid)), group, AtFlags::SYMLINK_NOFOLLOW)?;
         }
         Ok(FileType::from_raw_mode(entry.st_mode))
     }
+}
+
+fn lock_of(volume: &Path) -> Arc<Mutex<()>> {
+    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    let mut locks = LOCKS.lock();
+    locks.retain(|_, lock| lock.strong_count() > 0);
+
+    let lock = locks.get(volume).and_then(Weak::upgrade).unwrap_or_default();
+    locks.insert(volume.to_owned(), Arc::downgrade(&lock));
+    lock
+}
+
+fn next_owner(top: BorrowedFd<'_>) -> Option<Owner> {
+    let mut value = [0; 32];
+    let length = fgetxattr(top, NEXT_OWNER_ATTRIBUTE, &mut value[..]).ok()?;
+    let (uid, gid) = str::from_utf8(&value[..length]).ok()?.split_once(':')?;
+    Some(Owner { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
+}
+
+fn set_next_owner(top: BorrowedFd<'_>, Owner { uid, gid }: Owner) -> io::Result<()> {
+    match fsetxattr(top, NEXT_OWNER_ATTRIBUTE, format!("{uid}:{gid}").as_bytes(), XattrFlags::empty()) {
+        // A volume that is full, or has no attributes, must still change its user.
+        Ok(()) | Err(Errno::NOTSUP | Errno::NOSPC | Errno::DQUOT) => Ok(()),
+        Err(err) => Err(err.into()),
+    }
+}
+
+fn clear_next_owner(top: BorrowedFd<'_>) -> io::Result<()> {
+    if next_owner(top).is_some() {
+        fremovexattr(top, NEXT_OWNER_ATTRIBUTE)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -120,13 +189,11 @@ mod tests {
 
     const OWN_FILES: [&str; 4] = ["volume", "volume/uploads", "volume/uploads/file", "volume/link"];
 
-    fn start_job(root: &Path, user: u32, is_of_formation: bool) {
+    fn start_job(root: &Path, user: u32, is_of_formation: bool) -> io::Result<()> {
         let mut job = Job::default();
         (job.config.uid, job.config.gid) = (Some(user), Some(user));
         job.metadata.insert(metadata::FORMATION.to_owned(), is_of_formation.to_string());
-        if let Some(user) = VolumeUser::of(&job) {
-            user.take_over(&root.join("volume")).unwrap();
-        }
+        VolumeUser::of(&job).map_or(Ok(()), |user| user.take_over(&root.join("volume")))
     }
 
     #[track_caller]
@@ -141,7 +208,7 @@ mod tests {
     fn an_image_changes_its_user_and_is_rolled_back() {
         let root = used_volume();
         for user in [1001, 1000] {
-            start_job(root.path(), user, true);
+            start_job(root.path(), user, true).unwrap();
 
             assert_owner(root.path(), &OWN_FILES, user);
             assert_owner(root.path(), &["volume/foreign"], 33);
@@ -150,10 +217,24 @@ mod tests {
     }
 
     #[test]
+    fn a_change_of_the_user_fails_halfway_and_is_rolled_back() {
+        let root = used_volume();
+        let nested = format!("volume/uploads{}", "/d".repeat(MAX_DEPTH + 1));
+        std::fs::create_dir_all(root.path().join(nested)).unwrap();
+        start_job(root.path(), 1001, true).unwrap_err();
+        assert_owner(root.path(), &["volume/uploads"], 1001);
+
+        start_job(root.path(), 1000, true).unwrap();
+
+        assert_owner(root.path(), &OWN_FILES, 1000);
+        assert_owner(root.path(), &["volume/foreign"], 33);
+    }
+
+    #[test]
     fn a_one_off_job_and_an_image_that_starts_as_root_change_no_owner() {
         let root = used_volume();
-        start_job(root.path(), 1001, false);
-        start_job(root.path(), 0, true);
+        start_job(root.path(), 1001, false).unwrap();
+        start_job(root.path(), 0, true).unwrap();
         assert_owner(root.path(), &OWN_FILES, 1000);
     }
 }
