@@ -62,7 +62,7 @@ pub(super) async fn add(controller: &Client, app: &str, arguments: &Arguments) -
     }
 
     let is_postponed = deploy::is_postponed(controller, app, arguments).await?;
-    if has_code && stored(controller, app, &mount).await?.is_none() {
+    if stored(controller, app, &mount).await?.is_none() {
         output::message(&format!("The volume hides any files that the app's code has at {path}."));
     }
     controller.put_volume_mount(app, &mount).await?;

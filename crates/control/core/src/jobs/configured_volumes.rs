@@ -38,6 +38,11 @@ impl JobPlan {
 
         // The volume of a path that was removed stays with its job, but nothing mounts it.
         self.shared_volumes.retain(|volume| paths.contains(&volume.path));
+        if let Some(path) = paths.iter().find(|path| self.shared_volumes.iter().all(|volume| volume.path != **path)) {
+            let reason = format!("{owner} has no volume at {path} yet: it gets one when that job next starts");
+            return Err(invalid("", reason));
+        }
+
         self.new.meta.insert(SHARES_VOLUMES.to_owned(), owner);
         Ok(())
     }
