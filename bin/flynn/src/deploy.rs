@@ -230,7 +230,7 @@ fn show(progress: &DeploymentProgress, until: WaitUntil) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
-fn show_step(text: &str) {
+pub(crate) fn show_step(text: &str) {
     let line = format!("==> {}", output::escape_controls(text));
     output::message(&if output::stderr_has_colours() { Style::Busy.paint(&line) } else { line });
 }

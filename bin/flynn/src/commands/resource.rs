@@ -5,16 +5,18 @@ mod copy;
 mod relocate;
 mod restore;
 pub(super) mod usage;
+mod variables;
 
 use std::io::IsTerminal as _;
 use std::slice;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{Resource, ResourceAttachment};
-use flynn_types::engine::{ResourceOptions, TenantId};
+use flynn_types::engine::{Engine, ResourceOptions, TenantId};
 use flynn_types::operation::former_name;
 use flynn_types::resource::{ResourceType, parse_value};
 
+pub(super) use self::variables::explain;
 use crate::context::Context;
 use crate::deploy::WaitUntil;
 use crate::failure::Failure;
@@ -119,6 +121,8 @@ async fn provision(
 ) -> Result<Resource, Failure> {
     if output::stderr_is_terminal() {
         output::message("Creating the resource, and its servers if it needs new ones. This continues if you leave.");
+    } else if Engine::of_provider(provider).is_some() {
+        deploy::show_step(&format!("Creating the {provider} resource, and its servers if it needs new ones"));
     }
     let _activity = Activity::begin(match options.copy_of {
         Some(_) => "Copying the data".to_owned(),
@@ -289,26 +293,6 @@ async fn deploy_attachments(
 
     let description = format!("Attach {}", labels.join(", "));
     Ok(deploy::create_until(controller, app, release, &description, until).await?.to_string())
-}
-
-/// Says so if the app does not get the resource under the usual variables.
-pub(super) async fn explain(controller: &Client, app: &str, resource_id: &str) -> Result<(), Failure> {
-    let attachments = controller.attachments(app).await?.unwrap_or_default();
-    let Some(attachment) = attachments.iter().find(|it| it.resource.id == resource_id) else { return Ok(()) };
-    if !attachment.is_main {
-        let name = &attachment.name;
-        output::message(&format!(
-            "Its variables begin with {name}_. `flynn resource promote {name}` makes it the main one."
-        ));
-    }
-
-    let env = deploy::current(controller, app).await?.env;
-    for (name, _) in attachment.variables().iter().filter(|(name, value)| env.get(*name) != Some(value)) {
-        output::message(&format!(
-            "{name} keeps the value that you have set. `flynn env unset {name}` switches to the resource."
-        ));
-    }
-    Ok(())
 }
 
 async fn promote(controller: &Client, app: &str, reference: &str) -> Result<(), Failure> {
