@@ -3,10 +3,13 @@
 //! Building every language would break apps that have a `Gemfile` or a `go.mod` only for their developers' tools. So a
 //! further buildpack runs only if its hook `bin/needed` finds that the app cannot start without it.
 
+use std::path::Path;
+
 use super::built_in::BuiltIn;
 use super::{Buildpack, hook_name, run_detect};
 use crate::dirs::{BuildDirs, name};
 use crate::hook::Hooks;
+use crate::procfile::ProcessConfig;
 use crate::{BuildError, output};
 
 /// These buildpacks install nothing, and apps of all languages have their files.
@@ -97,7 +100,7 @@ fn is_needed(buildpack: &Buildpack, dirs: &BuildDirs, hooks: &Hooks) -> Result<b
     Ok(hooks.capture(hook_name("needed", &buildpack.dir), needed)?.is_some())
 }
 
-/// Prints the content of a `.buildpacks` that builds everything, and keeps the app's default process types.
+/// Prints the content of a `.buildpacks` that builds everything, in an order that leaves the app a server.
 fn report_skipped(skipped: &[Buildpack], mut built: Vec<String>, dirs: &BuildDirs) {
     if skipped.is_empty() {
         return;
@@ -107,12 +110,22 @@ fn report_skipped(skipped: &[Buildpack], mut built: Vec<String>, dirs: &BuildDir
         built.insert(0, "nodejs".into());
     }
 
+    // Node.js goes first unless it has to set the process types, so that the other language can embed the assets.
+    let position = if built == ["nodejs"] && !has_default_server(&dirs.app) { built.len() } else { 0 };
+    built.splice(position..position, skipped.iter().map(|buildpack| name(&buildpack.dir)));
+
     for buildpack in skipped {
         output::warning(format_args!("The code also has files of {}, which were not built.", buildpack.detected));
     }
     output::warning("If the app needs them, add a file .buildpacks with these lines:");
-    for line in skipped.iter().map(|buildpack| name(&buildpack.dir)).chain(built) {
+    for line in built {
         output::warning(format_args!("  {line}"));
     }
     output::warning("The buildpacks run in that order, and the last one sets the default process types.");
+}
+
+/// Whether the app relies on a buildpack's default process type that does more than serve files.
+fn has_default_server(app: &Path) -> bool {
+    let Ok(config) = ProcessConfig::read(app) else { return false };
+    !config.has_procfile && config.process_types.values().any(|command| !command.starts_with("/runner/static "))
 }
