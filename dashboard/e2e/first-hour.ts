@@ -258,6 +258,10 @@ async function createAnAppWithTwoDatabases({ admin }: Story) {
   await admin.page.getByRole("radio", { name: "My computer" }).click();
   await admin.field("Name").fill("shop");
   for (const name of ["PostgreSQL", "Redis"]) await admin.page.getByRole("checkbox", { name }).check();
+  await admin.field("Variables").fill("COLOUR=red\nDATABASE_URL=postgres://localhost/shop");
+  await admin.button("Create app").click();
+  await admin.waitFor(admin.page.getByText("Your DATABASE_URL would keep the app from its new PostgreSQL database"));
+
   await admin.field("Variables").fill("COLOUR=red");
   await admin.button("Create app").click();
   await admin.waitFor(admin.heading("Nothing runs yet"));

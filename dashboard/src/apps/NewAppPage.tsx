@@ -18,7 +18,7 @@ import { Notice } from "../ui/Notice";
 import { PageHeading } from "../ui/Page";
 import { Loaded, NotAllowed } from "../ui/States";
 import { useParameter } from "../ui/useParameter";
-import { ensureDatabase, parseVariables, replaceVariables } from "./firstSettings";
+import { checkDatabaseVariables, ensureDatabase, parseVariables, replaceVariables } from "./firstSettings";
 import { NameField } from "./NameField";
 
 const KINDS = [...SOURCE_KINDS, { value: "push", label: "My computer", icon: Laptop }] as const;
@@ -61,6 +61,7 @@ function NewAppForm({ teams }: { teams: string[] }) {
     // A mistake in the variables is reported before anything exists.
     setProgress("Creating the app…");
     const variables = await parseVariables(value("variables"));
+    checkDatabaseVariables(variables, chosenProviders(value));
     const app = created ?? (await createApp(value("name"), value("team")));
     setCreated(app);
 

@@ -3,9 +3,11 @@ import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { api, bodyOf } from "../api/client";
 import { useApp } from "../app/useApp";
 import { plainText } from "../logs/lines";
+import { crashLines } from "./crashLines";
 import { useTimeline } from "./useTimeline";
 
-const LINES = 4;
+/** The stack traces of Java put hundreds of lines after the cause. */
+const SEARCHED_LINES = 500;
 const MAX_CHARACTERS = 300;
 const LOOK_BACK_MS = 600_000;
 
@@ -15,7 +17,7 @@ export function CrashOutput() {
   const crash = useTimeline().rows.find(({ kind, object_id }) => kind === "crash" && object_id);
   const query = crash && {
     job_id: crash.object_id,
-    count: LINES,
+    count: SEARCHED_LINES,
     since: new Date(Date.parse(crash.time) - LOOK_BACK_MS).toISOString(),
   };
 
@@ -27,7 +29,8 @@ export function CrashOutput() {
   });
   if (!data?.lines.length) return null;
 
-  const lines = data.lines.toReversed().map(({ msg }, key) => ({ key, text: msg.slice(0, MAX_CHARACTERS) }));
+  const output = data.lines.toReversed().map(({ msg }) => msg);
+  const lines = crashLines(output).map((line, key) => ({ key, text: line.slice(0, MAX_CHARACTERS) }));
   return (
     <pre className="crash-output" translate="no">
       {plainText(lines)}

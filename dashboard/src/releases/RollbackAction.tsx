@@ -31,7 +31,7 @@ export function RollbackAction({ entry }: { entry: HistoryEntry }) {
         whyNot(app, "deploy") ?? (entry.release === app.release ? "The app runs this release already." : undefined)
       }
       title={`Roll back to ${version}`}
-      description={`The app gets the code and the variables of ${version} again. The data in databases and volumes stays as it is.`}
+      description={`The app gets the code and the variables of ${version} again. Scheduled jobs, and the data in databases and volumes, stay as they are.`}
       submitLabel="Roll back"
       command={() => flynnApp(app, "release", "rollback", version)}
       run={() => deploy(app, entry.release)}
