@@ -156,7 +156,11 @@ async fn require_file(api: &ApiState, what: &str, item: &str, reference: &str) -
 pub(crate) async fn open_whole(api: &ApiState, reference: &str, app: Option<String>) -> Result<Chunks> {
     let (platform, archive) = match open_file(api, "", reference).await? {
         Ok(opened) => opened,
-        Err(_) if reference == LATEST => return Err(ApiError::object_not_found("there is no good backup yet").into()),
+        Err(_) if reference == LATEST => {
+            let text =
+                "there is no good backup yet: `flynn backup` lists the attempts, and `flynn backup run` makes one";
+            return Err(ApiError::object_not_found(text).into());
+        }
         Err(_) => {
             let text = format!("there is no backup {reference} that can be read: see `flynn backup`");
             return Err(ApiError::object_not_found(text).into());
