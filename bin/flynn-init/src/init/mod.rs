@@ -21,7 +21,9 @@ use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use flynn_types::init::{CONFIG_PATH, CONTROL_FD, EXIT_INTERNAL, FromInit, InitConfig, InitState, ToInit};
+use flynn_types::init::{
+    CONFIG_PATH, CONTROL_FD, EXIT_INTERNAL, FAIL_IF_STOPPED, FromInit, InitConfig, InitState, ToInit,
+};
 use nix::sys::signalfd::SignalFd;
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::WaitOptions;
@@ -315,13 +317,13 @@ impl Init {
         }
     }
 
-    /// Records the stop request. A job that has not started yet exits with status 0 without running.
+    /// Records the stop request. A job that has not started yet exits without running.
     fn request_stop(&mut self) {
         if !self.stop.is_requested() {
             self.stop = Stop::Requested;
         }
         if matches!(self.job, Phase::Initial) {
-            self.job = Phase::Exiting(InitState::Exited { status: 0 });
+            self.job = Phase::Exiting(InitState::Exited { status: self.status_after_interruption(0) });
             self.deregister();
         }
     }
@@ -401,13 +403,19 @@ impl Init {
                 continue;
             }
             let status = match (status.exit_status(), status.terminating_signal()) {
-                (Some(status), _) => status,
-                (None, Some(signal)) => signal_status(signal, self.stop.is_requested()),
+                (Some(status), _) if !self.stop.is_requested() => status,
+                (Some(status), _) => self.status_after_interruption(status),
+                (None, Some(signal)) => self.status_after_interruption(signal_status(signal, self.stop.is_requested())),
                 (None, None) => continue,
             };
             self.job = Phase::Exiting(InitState::Exited { status });
             self.deregister();
         }
+    }
+
+    /// Returns the status to report for a job that a stop or a signal has ended with `status`.
+    fn status_after_interruption(&self, status: i32) -> i32 {
+        if status == 0 && self.config.env.contains_key(FAIL_IF_STOPPED) { 128 + SIGTERM } else { status }
     }
 
     fn handle_service_events(&mut self) {

@@ -57,6 +57,8 @@ pub mod files {
 
 /// Exit status of init if it fails internally before the job starts.
 pub const EXIT_INTERNAL: i32 = 70;
+/// A job that has this variable never has the status 0 after a stop, because its caller must know whether it has finished.
+pub const FAIL_IF_STOPPED: &str = "FLYNN_FAIL_IF_STOPPED";
 
 /// The content of [`CONFIG_PATH`]. Scripts in images read the capitalised names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use flynn_tasks::blocking;
 use flynn_types::controller::{App, NewJob, ProcessType, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
+use flynn_types::init::FAIL_IF_STOPPED;
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::source::{Build, BuildState, Source, SourceKind};
 use tokio::time::Instant;
@@ -279,11 +280,16 @@ async fn run_release_command(
     out: &Output,
 ) -> Result<(), ReceiveError> {
     out.print_line("-----> Running the release command...");
+
+    // Otherwise `flynn kill` of a migration that hangs would deploy the code that needs the migration.
+    let mut env = process.env.clone();
+    env.insert(FAIL_IF_STOPPED.to_owned(), "true".to_owned());
+
     let job = NewJob {
         release_id: release.id.clone(),
         release_env: true,
         args: process.args.clone(),
-        env: process.env.clone(),
+        env,
         meta: BTreeMap::from([(metadata::TYPE.to_owned(), RELEASE_PHASE.to_owned())]),
         resources: process.resources.clone(),
         ..NewJob::default()
