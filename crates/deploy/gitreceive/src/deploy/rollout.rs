@@ -1,6 +1,6 @@
 //! Deploys a release and reports the progress to the user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 use crate::progress_output::Output;
 
 const DEFAULT_TIMEOUT_SECS: i32 = 120;
+/// An app's first start often fails once, for example when its processes race to create their tables.
+const MAX_INITIAL_EXITS: usize = 3;
 /// How often to check a starting job for warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check whether another deployment has finished. Its own timeouts bound the wait.
@@ -151,6 +153,8 @@ async fn start_initial_jobs(
     let mut starting = StartingJob { controller, app, job: String::new(), warnings: Vec::new() };
     let mut warning_poll = tokio::time::interval(WARNING_INTERVAL);
     let mut up = BTreeSet::new();
+    // By process type.
+    let mut exited = BTreeMap::<String, BTreeSet<String>>::new();
     let mut proven_at = Instant::now();
     let waiting = async {
         loop {
@@ -176,15 +180,34 @@ async fn start_initial_jobs(
                     proven_at = Instant::now() + app.min_uptime();
                 }
                 Some(state) if state.is_terminal() => {
-                    print_failure(controller, app, &job, out).await;
-                    return Err(DeployError::InitialJob(job.kind));
+                    up.remove(&job.uuid);
+                    let exits = exited.entry(job.kind.clone()).or_default();
+                    if !exits.insert(job.uuid.clone()) {
+                        continue;
+                    }
+
+                    // The scheduler starts the next job, which most likely fails with the same lines.
+                    if exits.len() == 1 {
+                        print_failure(controller, app, &job, out).await;
+                    }
+                    if exits.len() == MAX_INITIAL_EXITS {
+                        return Err(DeployError::InitialJob(job.kind));
+                    }
+                    let attempt = exits.len() + 1;
+                    out.print_line(&format!(
+                        "-----> The {} job has exited, and starts again (attempt {attempt} of {MAX_INITIAL_EXITS})...",
+                        job.kind
+                    ));
                 }
                 _ => starting.job = job.id,
             }
         }
     };
     let waited = tokio::time::timeout(timeout + app.min_uptime(), waiting).await;
-    waited.unwrap_or_else(|_| Err(DeployError::Timeout(timeout.as_secs(), starting.reason())))?;
+    waited.unwrap_or_else(|_| match exited.pop_first() {
+        Some((kind, _)) => Err(DeployError::InitialJob(kind)),
+        None => Err(DeployError::Timeout(timeout.as_secs(), starting.reason())),
+    })?;
     out.print_line("=====> Initial web job started");
     Ok(())
 }
