@@ -8,6 +8,7 @@ use flynn_core::ApiState;
 use flynn_core::artifacts::unused_files;
 use flynn_core::deleted::Parts;
 use flynn_core::hosts::{self, host_error};
+use flynn_core::jobs::is_one_off;
 use flynn_core::resources::delete_data;
 use flynn_database::tasks::{Start, Task};
 use flynn_instances::tenant::set_usable;
@@ -112,7 +113,7 @@ async fn advance(api: &ApiState, id: Uuid) -> Result<()> {
 async fn stop_one_off_jobs(api: &ApiState, app_id: &str) -> Result<()> {
     for host in hosts::all_if_any(api).await? {
         for (id, active) in host.client.jobs(true).await.map_err(host_error)? {
-            if active.job.meta(metadata::APP) == app_id && active.job.meta(metadata::TYPE).is_empty() {
+            if active.job.meta(metadata::APP) == app_id && is_one_off(active.job.meta(metadata::TYPE)) {
                 let client = host.client.clone();
                 api.tasks.spawn(async move {
                     if let Err(err) = client.stop_job(&id).await {
