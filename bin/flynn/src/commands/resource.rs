@@ -119,10 +119,10 @@ async fn provision(
     name: &str,
     options: &ResourceOptions,
 ) -> Result<Resource, Failure> {
-    if output::stderr_is_terminal() {
-        output::message("Creating the resource, and its servers if it needs new ones. This continues if you leave.");
-    } else if Engine::of_provider(provider).is_some() {
-        deploy::show_step(&format!("Creating the {provider} resource, and its servers if it needs new ones"));
+    if output::stderr_is_terminal() || Engine::of_provider(provider).is_some() {
+        deploy::show_step(&format!(
+            "Creating the {provider} resource, and its servers if it needs new ones. This continues if you leave."
+        ));
     }
     let _activity = Activity::begin(match options.copy_of {
         Some(_) => "Copying the data".to_owned(),
