@@ -64,6 +64,19 @@ fn starting_a_rust_program_in_the_procfile_gets_rust_built_too() {
 }
 
 #[test]
+fn serving_php_in_the_procfile_gets_php_built_too() {
+    let fixture = Fixture::new(&[("index.php", "")]);
+    for (procfile, expected) in [
+        ("web: vendor/bin/heroku-php-apache2 p/", true),
+        ("web: /runner/php public", true),
+        ("# web: heroku-php-nginx\nweb: npm start", false),
+    ] {
+        fixture.write("source", &[("Procfile", procfile)]);
+        assert_eq!(is_needed(&fixture, "php"), expected, "{procfile}");
+    }
+}
+
+#[test]
 fn adding_a_database_to_a_laravel_app_connects_it_unless_it_has_its_own() {
     let fixture = Fixture::new(&[(".profile.d/empty.sh", "")]);
     let dirs = fixture.dirs();
