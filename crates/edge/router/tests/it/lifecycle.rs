@@ -120,19 +120,18 @@ async fn tunnels_end_with_the_drain() {
 
 #[tokio::test]
 async fn a_push_outlasts_the_drain_of_its_router() {
-    const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
-    // A receiver prints progress for ten times as long as other requests get.
+    // A receiver prints progress for two seconds. Every connection gets one, however short the drain is.
     let receiver = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await;
         for _ in 0..10 {
-            tokio::time::sleep(DRAIN_TIMEOUT).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
             backend.send("1\r\n.\r\n").await;
         }
         backend.send("0\r\n\r\n").await;
     })
     .await;
-    let settings = Settings { limits: Limits { drain: DRAIN_TIMEOUT, ..Limits::default() }, ..settings() };
+    let settings = Settings { limits: Limits { drain: Duration::from_millis(50), ..Limits::default() }, ..settings() };
     let services = vec![members("gitreceive", &[receiver.address])];
     let rig = Rig::with(settings, vec![route("git.example.com", "gitreceive")], services).await;
     let mut git = rig.client().await;
