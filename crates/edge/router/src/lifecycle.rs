@@ -12,7 +12,7 @@ use flynn_telemetry::Metrics;
 use flynn_types::source::RECEIVER_GRACE_PERIOD;
 use futures_util::Stream;
 use rustls::server::ProducesTickets;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -38,7 +38,8 @@ use crate::worker_thread;
 
 /// How long workers may take to notice that they were cut off.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(3);
-const PUSH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SUCCESSOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const PUSH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an idle connection may still send a request if there is no successor. Short, because the parent process is
 /// waiting for this one to exit.
 const LAST_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -288,7 +289,8 @@ impl RunningRouter {
     }
 
     /// Shuts down: stops accepting, lets requests finish for at most [`Limits::drain`](crate::Limits::drain), then
-    /// closes the remaining connections. A running push extends that time to [`RECEIVER_GRACE_PERIOD`].
+    /// closes the remaining connections. If another router serves the ports, a running push extends that time to
+    /// [`RECEIVER_GRACE_PERIOD`].
     pub fn drain(self) -> impl Future<Output = ()> {
         let busy = self.router.shared.settings.limits.drain;
         self.shut_down(Drain { handed_over: false, idle: LAST_REQUEST_GRACE_PERIOD, busy })
@@ -296,6 +298,7 @@ impl RunningRouter {
 
     /// Starts draining immediately, whether or not the future is polled.
     fn shut_down(self, drain: Drain) -> impl Future<Output = ()> {
+        let address = self.addresses().first().copied();
         let Self { router, sockets, api, threads, .. } = self;
         info!(?drain, "router is draining");
         // Close these before the workers close their duplicates, so that no client waits in an unattended queue.
@@ -318,7 +321,7 @@ impl RunningRouter {
             });
             let has_ended = tokio::select! {
                 _ = &mut joined => true,
-                () = wait_until_drain_expires(shared, drain) => false,
+                () = wait_until_drain_expires(shared, drain, address) => false,
                 () = shared.force_close.cancelled() => false,
             };
             if !has_ended {
@@ -340,19 +343,28 @@ impl RunningRouter {
 
 /// Waits until the connections of a draining router have had their time. A push gets as long as its receiver would give it,
 /// because an update replaces the routers too, and a build ends when git loses its connection.
-async fn wait_until_drain_expires(shared: &Shared, drain: Drain) {
+async fn wait_until_drain_expires(shared: &Shared, drain: Drain, address: Option<SocketAddr>) {
     let push_deadline = Instant::now() + RECEIVER_GRACE_PERIOD;
     tokio::time::sleep(drain.busy).await;
-
     if !shared.has_running_push() {
         return;
     }
 
     while shared.has_running_push() && Instant::now() < push_deadline {
+        // A router that was killed is replaced only after its exit, and the host's apps are unreachable until then.
+        if !has_successor(address).await {
+            return;
+        }
         tokio::time::sleep(PUSH_POLL_INTERVAL).await;
     }
     // The end of the output may still be on its way to git.
     tokio::time::sleep(drain.idle).await;
+}
+
+/// Whether another router accepts connections at an address that this one has closed.
+async fn has_successor(address: Option<SocketAddr>) -> bool {
+    let Some(address) = address else { return false };
+    matches!(tokio::time::timeout(SUCCESSOR_CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rand::Rng as _;
 
 use crate::backend::health::{Backend, Health, InFlight, elapsed_ms};
@@ -23,6 +24,8 @@ pub(crate) struct Members {
 pub(crate) struct Service {
     pub(crate) name: Arc<str>,
     members: ArcSwap<Members>,
+    /// Former members, which live as long as their last requests.
+    removed: Mutex<Vec<Weak<Backend>>>,
 }
 
 impl Drop for Service {
@@ -35,7 +38,7 @@ impl Drop for Service {
 
 impl Service {
     pub(crate) fn new(name: &str) -> Self {
-        Self { name: name.into(), members: ArcSwap::default() }
+        Self { name: name.into(), members: ArcSwap::default(), removed: Mutex::default() }
     }
 
     pub(crate) fn members(&self) -> arc_swap::Guard<Arc<Members>> {
@@ -54,10 +57,20 @@ impl Service {
         let backends: Vec<_> = instances.iter().map(backend).collect();
         let leader = leader.and_then(|address| backends.iter().find(|backend| backend.address == address).cloned());
         let remaining: BTreeSet<u64> = backends.iter().map(|backend| backend.id).collect();
+        let mut removed = self.removed.lock();
+        removed.retain(|backend| backend.strong_count() > 0);
         for backend in before.backends.iter().filter(|backend| !remaining.contains(&backend.id)) {
             backend.mark_removed();
+            removed.push(Arc::downgrade(backend));
         }
         self.members.store(Arc::new(Members { backends, leader }));
+    }
+
+    /// Whether a request is in flight to a present or a former member.
+    pub(crate) fn has_requests(&self) -> bool {
+        let removed = self.removed.lock();
+        let on_removed = removed.iter().filter_map(Weak::upgrade).any(|backend| backend.has_requests());
+        on_removed || self.members.load().backends.iter().any(|backend| backend.has_requests())
     }
 
     /// Whether a healthy backend exists other than `except` and those in `tried`.

@@ -74,8 +74,8 @@ impl Shared {
 
     /// Whether a request to a receiver is running, such as a `git push`.
     pub(crate) fn has_running_push(&self) -> bool {
-        let Some(receivers) = self.receivers.lock().upgrade() else { return false };
-        receivers.members().backends.iter().any(|backend| backend.has_requests())
+        let receivers = self.receivers.lock().upgrade();
+        receivers.is_some_and(|receivers| receivers.has_requests())
     }
 
     pub(crate) fn start_drain(&self, drain: Drain) {

@@ -118,13 +118,12 @@ async fn tunnels_end_with_the_drain() {
     assert!(client.is_closed().await);
 }
 
-#[tokio::test]
-async fn a_push_outlasts_the_drain_of_its_router() {
-    // A receiver prints progress for two seconds. Every connection gets one, however short the drain is.
-    let receiver = Backend::scripted(async |mut backend| {
+/// Starts a router with a short drain, and a push through it. The push prints a dot five times a second.
+async fn start_push(dots: usize) -> (Rig, Client, Backend) {
+    let receiver = Backend::scripted(move |mut backend| async move {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await;
-        for _ in 0..10 {
+        for _ in 0..dots {
             tokio::time::sleep(Duration::from_millis(200)).await;
             backend.send("1\r\n.\r\n").await;
         }
@@ -134,13 +133,35 @@ async fn a_push_outlasts_the_drain_of_its_router() {
     let settings = Settings { limits: Limits { drain: Duration::from_millis(50), ..Limits::default() }, ..settings() };
     let services = vec![members("gitreceive", &[receiver.address])];
     let rig = Rig::with(settings, vec![route("git.example.com", "gitreceive")], services).await;
+
     let mut git = rig.client().await;
     git.send("POST /shop.git/git-receive-pack HTTP/1.1\r\nHost: git.example.com\r\nContent-Length: 0\r\n\r\n").await;
     eventually(1, async || receiver.connections()).await;
+    (rig, git, receiver)
+}
+
+#[tokio::test]
+async fn a_push_outlasts_the_replacement_of_its_router_and_its_receiver() {
+    // Every connection gets one second, however short the drain is.
+    let (rig, mut git, _receiver) = start_push(10).await;
+    rig.members(members("gitreceive", &[])).await;
+    let successor = tokio::net::TcpSocket::new_v4().expect("a socket");
+    successor.set_reuseport(true).expect("Linux has the option");
+    successor.bind(rig.http()).expect("routers share their ports");
+    let _successor = successor.listen(16).expect("it is bound");
 
     let drain = tokio::spawn(rig.serving.drain());
 
     let response = git.response(false).await;
     assert_eq!((response.text().as_str(), response.is_complete), ("..........", true));
     within(drain).await.expect("the drain ends with the push");
+}
+
+#[tokio::test]
+async fn a_push_does_not_delay_the_restart_of_a_killed_router() {
+    let (rig, mut git, _receiver) = start_push(usize::MAX).await;
+
+    within(rig.serving.drain()).await;
+
+    assert!(!git.response(false).await.is_complete);
 }
