@@ -16,7 +16,7 @@ use crate::progress_output::Output;
 
 const DEFAULT_TIMEOUT_SECS: i32 = 120;
 /// An app's first start often fails once, for example when its processes race to create their tables.
-const MAX_INITIAL_EXITS: usize = 3;
+const MAX_INITIAL_ATTEMPTS: usize = 3;
 /// How often to check a starting job for warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check whether another deployment has finished. Its own timeouts bound the wait.
@@ -190,12 +190,15 @@ async fn start_initial_jobs(
                     if exits.len() == 1 {
                         print_failure(controller, app, &job, out).await;
                     }
-                    if exits.len() == MAX_INITIAL_EXITS {
+
+                    // After `flynn scale web=0` or a deletion, no job follows.
+                    let wanted = count_of(controller, app, release, &job.kind).await?;
+                    if exits.len() >= MAX_INITIAL_ATTEMPTS * wanted {
                         return Err(DeployError::InitialJob(job.kind));
                     }
-                    let attempt = exits.len() + 1;
+                    let attempt = exits.len().div_ceil(wanted).min(MAX_INITIAL_ATTEMPTS - 1) + 1;
                     out.print_line(&format!(
-                        "-----> The {} job has exited, and starts again (attempt {attempt} of {MAX_INITIAL_EXITS})...",
+                        "-----> The {} job has exited, and starts again (attempt {attempt} of {MAX_INITIAL_ATTEMPTS})...",
                         job.kind
                     ));
                 }
@@ -210,6 +213,12 @@ async fn start_initial_jobs(
     })?;
     out.print_line("=====> Initial web job started");
     Ok(())
+}
+
+/// Returns how many jobs of a process type the release's formation asks for.
+async fn count_of(controller: &Client, app: &App, release: &Release, kind: &str) -> Result<usize, DeployError> {
+    let formation = counts(controller, app, Some(release)).await?.unwrap_or_default();
+    Ok(formation.get(kind).and_then(|count| usize::try_from(*count).ok()).unwrap_or_default())
 }
 
 /// A starting job and the warnings shown for it.
