@@ -260,10 +260,12 @@ async function createAnAppWithTwoDatabases({ admin }: Story) {
   for (const name of ["PostgreSQL", "Redis"]) await admin.page.getByRole("checkbox", { name }).check();
   await admin.field("Variables").fill("COLOUR=red\nDATABASE_URL=postgres://localhost/shop");
   await admin.button("Create app").click();
-  await admin.waitFor(admin.page.getByText("Your DATABASE_URL would keep the app from its new PostgreSQL database"));
+  const refusal = admin.page.getByRole("alert").filter({ hasText: "Your DATABASE_URL would keep the app from" });
+  await refusal.waitFor();
 
   await admin.field("Variables").fill("COLOUR=red");
   await admin.button("Create app").click();
+  await refusal.waitFor({ state: "hidden" });
   await admin.waitFor(admin.heading("Nothing runs yet"));
 
   const variables = await flynn("-a", "shop", "env");
