@@ -192,11 +192,11 @@ async fn start_initial_jobs(
                     }
 
                     // After `flynn scale web=0` or a deletion, no job follows.
-                    let wanted = count_of(controller, app, release, &job.kind).await?;
-                    if exits.len() >= MAX_INITIAL_ATTEMPTS * wanted {
+                    let desired = count_of(controller, app, release, &job.kind).await?;
+                    if exits.len() >= MAX_INITIAL_ATTEMPTS * desired {
                         return Err(DeployError::InitialJob(job.kind));
                     }
-                    let attempt = exits.len().div_ceil(wanted).min(MAX_INITIAL_ATTEMPTS - 1) + 1;
+                    let attempt = exits.len().div_ceil(desired).min(MAX_INITIAL_ATTEMPTS - 1) + 1;
                     out.print_line(&format!(
                         "-----> The {} job has exited, and starts again (attempt {attempt} of {MAX_INITIAL_ATTEMPTS})...",
                         job.kind
