@@ -77,7 +77,7 @@ impl VolumeUser {
         clear_next_owner(top.as_fd())
     }
 
-    /// Gives the files that were on their way to another user than this one back to the owner of the top folder.
+    /// Undoes an interrupted change to another user, so that the owner of the top folder has its files again.
     fn undo_unfinished_change(self, top: BorrowedFd<'_>, former: Owner) -> io::Result<()> {
         let Some(next) = next_owner(top).filter(|next| next.uid != self.uid) else { return Ok(()) };
 
