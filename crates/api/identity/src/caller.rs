@@ -4,23 +4,35 @@ use std::fmt;
 
 use flynn_catalogue::{Catalogue, Grant, Right};
 use flynn_types::engine::InstanceName;
-use flynn_types::host::JobIdentity;
+use flynn_types::host::{Job, JobIdentity, metadata};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// An address outside of the cluster, or one that no job has.
     Stranger,
-    /// A job of an ordinary app, or a build, with the app's name.
-    AppJob(String),
+    /// A job of an ordinary app, or a build.
+    AppJob {
+        /// The name that the app had when the job started. Another app may have it by now.
+        name: String,
+        /// Empty unless the job runs on this host.
+        id: String,
+    },
     /// A job of an app in the catalogue.
     Component(Grant),
-    /// A job of an app that an operator has marked as a system app.
+    /// A job of a system app to which an operator has given access to the cluster.
     SystemApp,
     /// A program in the network of a host: the daemon, or an operator's command.
     Host,
 }
 
 impl Caller {
+    pub fn of_job(job: &Job) -> Self {
+        match job.identity().into() {
+            Self::AppJob { name, .. } => Self::AppJob { name, id: job.meta(metadata::APP).to_owned() },
+            trusted => trusted,
+        }
+    }
+
     /// Whether the catalogue gives the caller this right.
     pub fn is_granted(&self, right: Right) -> bool {
         matches!(self, Self::Component(grant) if grant.has(right))
@@ -56,7 +68,7 @@ impl Allow {
 impl From<JobIdentity> for Caller {
     fn from(job: JobIdentity) -> Self {
         if !job.is_trusted {
-            return Self::AppJob(job.app_name);
+            return Self::AppJob { name: job.app_name, id: String::new() };
         }
         if let Some(name) = InstanceName::parse(&job.app_name) {
             return Self::Component(Grant::of_instance(name));
@@ -72,7 +84,7 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stranger => f.write_str("an address that belongs to no host or job"),
-            Self::AppJob(app) => write!(f, "a job of the app {app}"),
+            Self::AppJob { name, .. } => write!(f, "a job of the app {name}"),
             Self::Component(_) => f.write_str("this component"),
             Self::SystemApp => f.write_str("a system app"),
             Self::Host => f.write_str("a host"),
@@ -83,6 +95,17 @@ impl fmt::Display for Caller {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_system_app_without_access_to_the_cluster_counts_as_an_ordinary_app() {
+        for (access, is_admitted) in [(None, true), (Some("true"), true), (Some("false"), false)] {
+            let mut job = Job::default();
+            job.metadata.insert("flynn-system-app".into(), "true".into());
+            job.metadata.extend(access.map(|access| ("flynn-cluster-access".to_owned(), access.to_owned())));
+
+            assert_eq!(Allow::Hosts.admits(&Caller::of_job(&job)), is_admitted, "{access:?}");
+        }
+    }
 
     #[test]
     fn only_the_named_components_and_the_operators_pass() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use flynn_http_client::{ClientError, Download, path_segment};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::rotation::DatabaseLogin;
 use futures_util::Stream;
 use http::{HeaderMap, Method};
 
@@ -43,6 +44,19 @@ impl TenantClient {
 
     pub async fn remove(&self) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &self.path).await
+    }
+
+    /// Creates a further user of the tenant. A peer of an earlier release responds with 404.
+    pub async fn ensure_login(&self, login: DatabaseLogin, password: &str) -> Result<(), ClientError> {
+        self.http.clone().with_basic_auth(password).send(Method::PUT, &format!("{}/{login}", self.path)).await
+    }
+
+    /// Ends such a user with its connections. A peer of an earlier release has none.
+    pub async fn remove_login(&self, login: DatabaseLogin) -> Result<(), ClientError> {
+        match self.http.send(Method::DELETE, &format!("{}/{login}", self.path)).await {
+            Err(err) if err.is_not_found() => Ok(()),
+            removed => removed,
+        }
     }
 
     pub async fn usage(&self) -> Result<DatabaseUsage, ClientError> {

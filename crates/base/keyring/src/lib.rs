@@ -20,7 +20,8 @@ pub const PREFIX: &str = "flynn:encrypted:";
 /// Stands for the id before text that only looks encrypted.
 const NO_KEY: &str = "none";
 /// Fields that hold a private key, wherever they are in a document.
-const KEY_FIELDS: [&str; 9] = [
+const KEY_FIELDS: [&str; 10] = [
+    "database_passwords",
     "key",
     "totp_key",
     "private_key",

@@ -14,6 +14,9 @@ pub const DEFAULT_TEAM: &str = "default";
 pub const HIDDEN: &str = "[hidden]";
 /// A request with the value `hidden` in this header gets no secrets, so the audit log has no reading to record.
 pub const SECRETS_HEADER: &str = "flynn-secrets";
+/// Begins another value of [`SECRETS_HEADER`], which goes on with the names of the only variables to show, separated by commas.
+/// Controllers of earlier releases show all that the caller may see.
+pub const ONLY_PREFIX: &str = "only=";
 /// The start of every token that the controller issues, by which secret scanners recognise one.
 pub const TOKEN_PREFIX: &str = "flynn_";
 /// A component that acts for somebody names them in this header, and their address in `X-Forwarded-For`.
@@ -43,7 +46,7 @@ named! {
         Reveal = "reveal",
         /// Run and schedule commands, and copy data out.
         Run = "run",
-        /// Delete the app.
+        /// Delete the app, and destroy the data of its databases and volumes.
         Delete = "delete",
         /// Rename, move and protect the app, and give roles for it.
         Manage = "manage",
@@ -84,7 +87,7 @@ pub struct User {
     pub has_password: bool,
     pub has_second_factor: bool,
     pub has_single_sign_on: bool,
-    /// Empty for a person who came by single sign-on. Flynn sends no mail, so the inviter vouches for the address.
+    /// Empty for a person who came by single sign-on. The inviter sees the link too, and so vouches for the address.
     pub invited_by: String,
     pub grants: Vec<Grant>,
     pub created_at: Option<GoTime>,
@@ -148,7 +151,7 @@ pub struct Invitation {
     /// A link for an administrator may leave this to the person who opens it.
     pub email: String,
     pub is_admin: bool,
-    /// The link replaces the password of an existing person, and removes their second factor.
+    /// Ends the password, the second factor, the logins and the tokens of an existing person at once. The link sets a new password.
     pub is_reset: bool,
     /// The role in `team` or `app`, if one of them is named.
     pub role: Role,
@@ -166,7 +169,7 @@ pub struct Invitation {
 pub struct Token {
     pub id: String,
     pub name: String,
-    /// Empty if the cluster's key has created the token.
+    /// A person's address, or `team NAME`. Empty if the cluster's key has created the token for itself.
     pub owner: String,
     /// The names of apps; empty for all.
     pub apps: Vec<String>,

@@ -41,6 +41,9 @@ pub const MEMBERSHIP_SERVICE: &str = "flynn-membership";
 /// Its metadata is a [`ControllerMeta`].
 pub const CONTROLLER_SERVICE: &str = "controller";
 
+/// Marks an app's id in [`ControllerMeta::service_owners`]. No name of an app has a colon.
+pub const OWNER_ID_PREFIX: &str = "id:";
+
 /// The controller's information for components that do not use its API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -48,6 +51,8 @@ pub struct ControllerMeta {
     /// The name of its database, to which a backup adds the key.
     pub database: String,
     /// The names of the apps whose releases declare a service. Only their jobs may change it.
+    ///
+    /// Each app is also there with its id after [`OWNER_ID_PREFIX`]. The names serve the hosts of earlier releases.
     pub service_owners: BTreeMap<String, std::collections::BTreeSet<String>>,
 }
 

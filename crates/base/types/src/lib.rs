@@ -7,7 +7,8 @@
 //! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to, [`access`] for people.
 //! [`overview`], [`metrics`], [`log_search`], [`report`] and [`notification`] show how apps and clusters are doing, and
 //! [`source`] has the builds that need no client, and [`operation`] the long operations that the cluster carries out.
-//! [`inventory`] says where the data of apps is.
+//! [`inventory`] says where the data of apps is. [`team`] has the rules of teams, [`account`] the logins of people, and
+//! [`rotation`] the further users of databases.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod account;
 pub mod acme;
 pub mod backup;
 pub mod build;
@@ -41,6 +43,7 @@ pub mod overview;
 pub mod report;
 pub mod resource;
 pub mod roster;
+pub mod rotation;
 pub mod router;
 pub mod secret;
 pub mod sirenia;
@@ -48,4 +51,5 @@ pub mod size;
 pub mod source;
 pub mod sse;
 pub mod status;
+pub mod team;
 pub mod time;

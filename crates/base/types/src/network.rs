@@ -10,8 +10,11 @@ use serde::{Deserialize, Serialize};
 /// The service whose metadata is the [`NetworkPolicy`]. Its instances are the hosts, each with the addresses of its jobs.
 pub const SERVICE: &str = "flynn-network";
 
+/// The ports that routers keep free for TCP routes.
+pub const TCP_ROUTE_PORTS: RangeInclusive<u16> = 3000..=3500;
+
 /// The ports of hosts that jobs may connect to: those of the routers.
-pub const ROUTER_PORTS: [RangeInclusive<u16>; 3] = [80..=80, 443..=443, 3000..=3500];
+pub const ROUTER_PORTS: [RangeInclusive<u16>; 3] = [80..=80, 443..=443, TCP_ROUTE_PORTS];
 
 /// The addresses that are not the internet: RFC 1918, shared addresses, and the metadata services of clouds.
 pub const PRIVATE_NETWORKS: [&str; 7] = [
@@ -51,6 +54,18 @@ impl NetworkPolicy {
     pub fn connects(&self, from: &str, to: &str) -> bool {
         from == to || self.links.get(from).is_some_and(|targets| targets.contains(to))
     }
+}
+
+/// Lets the jobs of one app connect to those of another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AppLink {
+    /// The name of the app that connects.
+    pub app: String,
+    pub team: String,
+    /// The name of the app that is reached.
+    pub target: String,
+    pub target_team: String,
 }
 
 /// A TCP connection that a job has opened.

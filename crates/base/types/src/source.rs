@@ -168,3 +168,17 @@ pub struct Repository {
     /// The outcome of the last correctly signed request to the webhook.
     pub last_delivery: String,
 }
+
+/// The SSH key that a git server has shown at the first fetch for an app. Later fetches refuse any other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostKey {
+    /// As in a `known_hosts` file: the server's name, with brackets and a port unless that is 22.
+    pub host: String,
+    /// Such as `ssh-ed25519`.
+    pub algorithm: String,
+    /// In base64.
+    pub public: String,
+    /// As `ssh-keygen -l` prints it, and as providers publish it. A request need not have it.
+    pub fingerprint: String,
+}

@@ -162,8 +162,8 @@ impl Host {
     /// Identifies a caller of this host's APIs. Only members get this far, and their firewalls stop their apps. They
     /// masquerade the jobs that control hosts, so the address of another host's container is a component that does not.
     pub fn caller(&self, ip: IpAddr) -> Caller {
-        if let Some(job) = self.runner.registry.identify(ip) {
-            return job.into();
+        if let Some(caller) = self.runner.registry.caller(ip) {
+            return caller;
         }
         match (ip, &*self.runner.network.borrow()) {
             (IpAddr::V4(ip), Some(network)) if network.is_for_containers(ip) => Caller::Component(Grant::NONE),

@@ -113,7 +113,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
         flynn_membership::api::rules(),
         flynn_recovery::api::rules(),
     ];
-    let is_member = !matches!(caller, Caller::Stranger | Caller::AppJob(_));
+    let is_member = !matches!(caller, Caller::Stranger | Caller::AppJob { .. });
     let mut probes = Vec::new();
     for index in [0, 1] {
         let ip = platform.cluster.host(index).ip().to_string();
@@ -123,7 +123,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
         }
         for (method, path, audience) in flynn_discoverd::rules() {
             let outcome = match caller {
-                Caller::AppJob(_) => Outcome::NoAnswer,
+                Caller::AppJob { .. } => Outcome::NoAnswer,
                 Caller::Stranger => admitted_if(audience == Audience::Strangers),
                 Caller::Component(grant) if !grant.has(Right::ControlHosts) => admitted_if(audience == Audience::Apps),
                 _ => Outcome::Admitted,
@@ -224,8 +224,8 @@ pub(crate) fn assert_grant(platform: &Platform, app: &str, process_type: &str, g
 pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
     platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
     for (app, caller) in [
-        ("shop", Caller::AppJob("shop".into())),
-        ("bank", Caller::AppJob("bank".into())),
+        ("shop", Caller::AppJob { name: "shop".into(), id: String::new() }),
+        ("bank", Caller::AppJob { name: "bank".into(), id: String::new() }),
         ("gitreceive", component("gitreceive", "")),
         // A one-off job of the controller's app is neither its web process nor its worker.
         ("controller", component("controller", "")),

@@ -13,6 +13,9 @@ use crate::time::GoTime;
 pub mod app_meta {
     /// `true`: no default route, jobs run in the partition `system`.
     pub const SYSTEM: &str = "flynn-system-app";
+    /// `false`: the jobs of a system app get neither the cluster's keys nor the internal APIs. The controller sets that for new
+    /// system apps. Those of earlier releases lack this key, and have both.
+    pub const CLUSTER_ACCESS: &str = "flynn-cluster-access";
     /// `true`: the scheduler never stops the last job.
     pub const CRITICAL: &str = "flynn-system-critical";
     /// How many releases made by `git push` stay beside those in use; `false` for all.

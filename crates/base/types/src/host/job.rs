@@ -49,7 +49,7 @@ pub struct JobIdentity {
     pub app_name: String,
     /// Empty for most one-off jobs.
     pub process_type: String,
-    /// Whether the job belongs to a system app, and is not a build.
+    /// Whether the job belongs to a system app with access to the cluster, and is not a build.
     pub is_trusted: bool,
 }
 
@@ -84,10 +84,11 @@ impl Job {
     }
 
     pub fn identity(&self) -> JobIdentity {
+        let is_confined = self.meta(crate::controller::app_meta::CLUSTER_ACCESS) == "false";
         JobIdentity {
             app_name: self.meta(metadata::APP_NAME).to_owned(),
             process_type: self.meta(metadata::TYPE).to_owned(),
-            is_trusted: self.is_system() && !self.is_build(),
+            is_trusted: self.is_system() && !is_confined && !self.is_build(),
         }
     }
 

@@ -41,7 +41,7 @@ impl Caller {
                 Self::Component(if is_for_nodes { Grant::NONE } else { grant }, peer)
             }
             _ if is_for_nodes => Self::Node,
-            Identity::AppJob(_) | Identity::Stranger if peer != local => Self::App(peer),
+            Identity::AppJob { .. } | Identity::Stranger if peer != local => Self::App(peer),
             _ => Self::Platform,
         }
     }

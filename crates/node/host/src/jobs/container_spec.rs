@@ -41,7 +41,7 @@ impl Runner {
             _ if is_build => Access::Nothing,
             Caller::Component(grant) if !grant.has(Right::ControlHosts) => Access::Component,
             Caller::Component(_) | Caller::SystemApp | Caller::Host => Access::Platform,
-            Caller::AppJob(_) | Caller::Stranger => Access::Discovery,
+            Caller::AppJob { .. } | Caller::Stranger => Access::Discovery,
         };
         let attached = async {
             let (Some(network), Some(address)) = (network, address) else { return Ok(None) };

@@ -196,6 +196,11 @@ impl JobRegistry {
         self.table().user_of_address(&ip.to_string()).map(Job::identity)
     }
 
+    /// Like [`Self::identify`], with the id of the job's app.
+    pub(crate) fn caller(&self, ip: IpAddr) -> Option<flynn_identity::Caller> {
+        self.table().user_of_address(&ip.to_string()).map(flynn_identity::Caller::of_job)
+    }
+
     /// The active job that has a volume.
     pub(crate) fn user_of_volume(&self, volume: &str) -> Option<JobId> {
         self.table().user_of_volume(volume).cloned()
