@@ -7,6 +7,7 @@ use std::time::Duration;
 use flynn_sirenia::Disk;
 use flynn_sirenia::tenants::Tenant;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage, ReachedLimit};
+use flynn_types::rotation::{DatabaseLogin, SHARED_SUFFIX_LEN};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -26,8 +27,8 @@ const CANCELLATION_TTL: Duration = Duration::from_secs(600);
 pub(crate) struct Account {
     pub(crate) tenant: Tenant,
     own_limits: DatabaseLimits,
-    connection_limit: u64,
-    may_grow: bool,
+    pub(crate) connection_limit: u64,
+    pub(crate) may_grow: bool,
     connections: u64,
     temp_bytes: u64,
 }
@@ -49,8 +50,8 @@ impl Account {
              FROM flynn.tenants t
              JOIN mysql.global_priv u ON u.host = '%' AND u.user = t.user
              JOIN mysql.db d ON d.host = '%' AND d.db = t.db AND d.user = t.user
-             LEFT JOIN (SELECT user, COUNT(*) AS connections, SUM(tmp_space_used) AS temp_bytes
-                 FROM information_schema.processlist GROUP BY user) p ON p.user = t.user
+             LEFT JOIN (SELECT RIGHT(user, {SHARED_SUFFIX_LEN}) AS suffix, COUNT(*) AS connections, SUM(tmp_space_used) AS temp_bytes
+                 FROM information_schema.processlist GROUP BY 1) p ON p.suffix = RIGHT(t.user, {SHARED_SUFFIX_LEN})
              WHERE {condition}"
         );
         let mut accounts = Vec::new();
@@ -151,21 +152,31 @@ impl MariaDb {
 
 async fn set_growth_rights(sql: &mut Sql, tenant: &Tenant, may_grow: bool) -> Result<()> {
     let Tenant { user, database } = tenant;
-    if may_grow {
-        sql.execute(&format!("GRANT {GROWTH_RIGHTS} ON `{database}`.* TO '{user}'")).await?;
-    } else {
+    if !may_grow {
         warn!(database, "a database is too large: refusing its writes");
-        sql.execute(&format!("REVOKE {GROWTH_RIGHTS} ON `{database}`.* FROM '{user}'")).await?;
     }
-    // A session keeps the rights that it had when it chose its database.
-    sql.disconnect(user).await
+
+    // The owner comes last, because its rights tell the next pass whether this change is done.
+    let interim = DatabaseLogin::Interim.user(user);
+    let has_interim = sql.is_true(&format!("SELECT COUNT(*) FROM mysql.db WHERE user = '{interim}'")).await?;
+    for name in has_interim.then_some(&interim).into_iter().chain([user]) {
+        if may_grow {
+            sql.execute(&format!("GRANT {GROWTH_RIGHTS} ON `{database}`.* TO '{name}'")).await?;
+        } else {
+            sql.execute(&format!("REVOKE {GROWTH_RIGHTS} ON `{database}`.* FROM '{name}'")).await?;
+        }
+        // A session keeps the rights that it had when it chose its database.
+        sql.disconnect(name).await?;
+    }
+    Ok(())
 }
 
 async fn cancel_largest_query(sql: &mut Sql, user: &str) -> Result<()> {
     // Interrupting a commit would acknowledge the others of its group without the sync.
     let largest = format!(
         "SELECT id FROM information_schema.processlist
-         WHERE user = '{user}' AND tmp_space_used > 0 AND IFNULL(state, '') NOT RLIKE '(?i)commit|semi-sync|binlog'
+         WHERE RIGHT(user, {SHARED_SUFFIX_LEN}) = RIGHT('{user}', {SHARED_SUFFIX_LEN}) AND tmp_space_used > 0
+           AND IFNULL(state, '') NOT RLIKE '(?i)commit|semi-sync|binlog'
          ORDER BY tmp_space_used DESC LIMIT 1"
     );
     let id = sql.number(&largest).await?;

@@ -5,6 +5,7 @@ use flynn_sirenia::process::User;
 use flynn_sirenia::tenants::{Tenant, Tenants};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::ApiError;
+use flynn_types::rotation::DatabaseLogin;
 use flynn_types::secret::Secret;
 use tokio::process::Command;
 
@@ -101,7 +102,40 @@ impl Tenants for MariaDb {
 
         sql.execute(&format!("DELETE FROM flynn.tenants WHERE user = '{user}'; DROP USER IF EXISTS '{user}'")).await?;
         sql.disconnect(user).await?;
+        for login in DatabaseLogin::ALL {
+            let name = login.user(user);
+            sql.execute(&format!("DROP USER IF EXISTS '{name}'")).await?;
+            sql.disconnect(&name).await?;
+        }
         Ok(sql.execute(&format!("DROP DATABASE IF EXISTS `{database}`")).await?)
+    }
+
+    async fn ensure_login(&self, tenant: &Tenant, login: DatabaseLogin, password: &Secret) -> Result<(), ApiError> {
+        let (mut sql, account) = self.require(tenant).await?;
+        let rights = match login {
+            DatabaseLogin::Interim if account.may_grow => format!("{BASIC_RIGHTS}, {GROWTH_RIGHTS}"),
+            DatabaseLogin::Interim => BASIC_RIGHTS.to_owned(),
+            DatabaseLogin::ReadOnly => "SELECT, SHOW VIEW".to_owned(),
+        };
+
+        let name = login.user(&tenant.user);
+        sql.execute(&format!(
+            "GRANT {rights} ON `{}`.* TO '{name}' IDENTIFIED BY '{}' WITH MAX_USER_CONNECTIONS {}; \
+             ALTER USER '{name}' ACCOUNT UNLOCK",
+            tenant.database,
+            password.expose(),
+            account.connection_limit
+        ))
+        .await?;
+        Ok(())
+    }
+
+    /// The user stays, because the views and triggers that an app has created meanwhile run with its rights.
+    async fn remove_login(&self, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
+        let (mut sql, _) = self.find(tenant).await?;
+        let name = login.user(&tenant.user);
+        sql.execute(&format!("ALTER USER IF EXISTS '{name}' ACCOUNT LOCK")).await?;
+        Ok(sql.disconnect(&name).await?)
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {

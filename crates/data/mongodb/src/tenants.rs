@@ -10,6 +10,7 @@ use flynn_sirenia::process::User;
 use flynn_sirenia::tenants::{Tenant, Tenants};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::ApiError;
+use flynn_types::rotation::DatabaseLogin;
 use flynn_types::secret::Secret;
 use tokio::process::Command;
 use tokio::sync::{Mutex, OnceCell};
@@ -100,6 +101,10 @@ fn with_login(mut command: Command, settings: &Settings, user: &str, password: &
     command
 }
 
+fn user_for(tenant: &Tenant, login: DatabaseLogin) -> Tenant {
+    Tenant { user: login.user(&tenant.user), database: tenant.database.clone() }
+}
+
 async fn drop_user(connection: &mut Connection, tenant: &Tenant) -> Result<()> {
     let Tenant { user, database } = tenant;
     let revoked = connection.write(database, doc! { "updateUser": user, "roles": [] }).await;
@@ -134,6 +139,9 @@ impl Tenants for Accounts {
         let mut disk_shares = self.disk_shares.lock().await;
 
         drop_user(&mut connection, tenant).await?;
+        for login in DatabaseLogin::ALL {
+            drop_user(&mut connection, &user_for(tenant, *login)).await?;
+        }
         for role in Role::ALL {
             role.remove(&mut connection, &tenant.database).await?;
         }
@@ -141,6 +149,25 @@ impl Tenants for Accounts {
 
         disk_shares.remove(&tenant.database);
         Ok(limits::store_size_limit(&mut connection, tenant, None).await?)
+    }
+
+    async fn ensure_login(&self, tenant: &Tenant, login: DatabaseLogin, password: &Secret) -> Result<(), ApiError> {
+        let mut connection = self.connect_for(tenant).await?;
+        find(&mut connection, tenant).await?;
+        let _lock = self.disk_shares.lock().await;
+
+        // The check of sizes treats every user with a tenant's role as a tenant, so it limits the interim user too.
+        let role = match login {
+            DatabaseLogin::Interim => Role::Full.reference(&tenant.database),
+            DatabaseLogin::ReadOnly => doc! { "role": "read", "db": &tenant.database },
+        };
+        Ok(self.ensure_user(&mut connection, &user_for(tenant, login), password, role).await?)
+    }
+
+    async fn remove_login(&self, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
+        let mut connection = self.connect_for(tenant).await?;
+        let _lock = self.disk_shares.lock().await;
+        Ok(drop_user(&mut connection, &user_for(tenant, login)).await?)
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {

@@ -33,6 +33,7 @@ pub mod dump_header;
 mod error;
 mod limits;
 mod log_archive;
+mod logins;
 mod lsn;
 mod peer;
 mod pooler;

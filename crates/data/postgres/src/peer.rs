@@ -61,7 +61,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     let reserve_bytes = config.quotas.disk_reserve_bytes;
     let enforcer = Arc::new(Enforcer::new(database.clone(), handle.clone(), discovery, config.quotas));
     let routes = quota::api::endpoints().into_routes(enforcer.clone(), appliance.identities());
-    let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone() });
+    let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone(), pool_address });
     let routes = routes.merge(tenants::endpoints().into_routes(manager, appliance.identities()));
     let routes = routes.merge(log_archive::endpoints().into_routes(database.clone(), appliance.identities()));
     let routes = routes.merge(upgrade::endpoints().into_routes(database.clone(), appliance.identities()));

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use flynn_sirenia::{Handle, PeerSnapshot};
 use flynn_types::sirenia::Role;
+use tokio::net::TcpStream;
+use tokio::process::Command;
 use tracing::warn;
 
 use crate::database::Postgres;
@@ -17,6 +19,13 @@ const PROGRAM: &str = "/usr/sbin/pgbouncer";
 /// PgBouncer refuses a connection with a setting that it cannot carry from one server connection to the next. Drivers
 /// send these only to get what the server does anyway. Ignoring a timeout or a search path would mislead the app.
 const IGNORED_SETTINGS: &str = "extra_float_digits, jit, ssl_renegotiation_limit";
+/// Closes the connections of the role `$1` at the pooler's console. A client that has left meanwhile is no failure.
+///
+/// The second column is the user and the last one the id. The application's name between them may have any printable character.
+const DISCONNECT: &str = r#"set -eo pipefail
+psql -XA --command='SHOW CLIENTS' |
+  awk -F '|' -v role="$1" '$2 == role && $NF ~ /^[0-9]+$/ { print "KILL_CLIENT " $NF ";" }' |
+  psql -Xq >/dev/null"#;
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs the pooler only while the peer is the primary, so that its clients look for the new one after a failover.
@@ -58,6 +67,7 @@ unix_socket_dir =
 auth_type = scram-sha-256
 auth_file = {users}
 auth_user = flynn
+admin_users = flynn
 auth_dbname = postgres
 auth_query = SELECT rolname, rolpassword FROM pg_authid WHERE rolname = $1 AND rolcanlogin AND NOT rolsuper
 pool_mode = transaction
@@ -80,4 +90,24 @@ log_stats = 0
     database.volume_dir.write_unsynced(&users_file, &format!("\"flynn\" \"{password}\"\n"))?;
     database.volume_dir.write_unsynced(&file, &text)?;
     database.programs.command(PROGRAM).arg(file).status().await
+}
+
+/// Closes a role's connections to the pooler, which checks a password only when its client connects.
+pub(crate) async fn disconnect(database: &Postgres, address: SocketAddr, role: &str) -> io::Result<()> {
+    if TcpStream::connect(address).await.is_err() {
+        return Ok(());
+    }
+
+    let mut command = Command::new("bash");
+    command.args(["-c", DISCONNECT, "-", role]).env_clear().env("PATH", "/usr/bin:/bin").kill_on_drop(true);
+    command.env("PGHOST", address.ip().to_string()).env("PGPORT", address.port().to_string());
+    command.env("PGDATABASE", "pgbouncer").env("PGCONNECT_TIMEOUT", "10");
+    command.env("PGUSER", "flynn").env("PGPASSWORD", database.settings.password.current.expose());
+
+    let output = command.output().await?;
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+    }
 }

@@ -1,5 +1,6 @@
 //! Creates, removes, dumps and loads the databases of apps.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,15 +10,16 @@ use flynn_sirenia::tenants::{Tenant, Tenants, stream_output};
 use flynn_types::backup::DumpHeader;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::{ApiError, with_causes};
+use flynn_types::rotation::DatabaseLogin;
 use flynn_types::secret::Secret;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::process::Command;
 
 use crate::database::Postgres;
-use crate::dump_header;
 use crate::error::PostgresError;
 use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
 use crate::sql::{Sql, SqlError};
+use crate::{dump_header, logins, pooler};
 
 const LOAD: &str = include_str!("load.sh");
 
@@ -28,6 +30,7 @@ const WITHOUT_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_sett
 pub(crate) struct PostgresTenants {
     pub(crate) database: Arc<Postgres>,
     pub(crate) enforcer: Arc<Enforcer>,
+    pub(crate) pool_address: Option<SocketAddr>,
 }
 
 pub(crate) fn unavailable(err: impl Into<PostgresError>) -> ApiError {
@@ -45,6 +48,28 @@ impl PostgresTenants {
         Sql::connect(&self.database.local_options()).await.map_err(unavailable)
     }
 
+    /// A client of the pooler would otherwise go on with the next connection to the server.
+    async fn disconnect(&self, sql: &mut Sql, role: &str) -> Result<(), ApiError> {
+        if let Some(address) = self.pool_address {
+            let disconnected = pooler::disconnect(&self.database, address, role).await;
+            disconnected.map_err(|err| ApiError::unavailable(format!("cannot close the pooled connections: {err}")))?;
+        }
+        let terminate = format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{role}'");
+        sql.execute(terminate).await.map_err(unavailable)
+    }
+
+    async fn remove_role(&self, sql: &mut Sql, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
+        let role = login.user(&tenant.user);
+        if logins::has_role(sql, &role).await.map_err(unavailable)? {
+            // A role can lock its own row in a transaction, so its sessions end both before and after the change.
+            self.disconnect(sql, &role).await?;
+            sql.change_catalog(&format!(r#"ALTER ROLE "{role}" NOLOGIN PASSWORD NULL"#)).await.map_err(unavailable)?;
+            self.disconnect(sql, &role).await?;
+            logins::drop_role(&self.database, sql, tenant, &role).await;
+        }
+        Ok(())
+    }
+
     fn tool(&self, program: &str, user: &str, database: &str) -> Command {
         let server = self.database.local_options();
 
@@ -56,11 +81,10 @@ impl PostgresTenants {
     }
 }
 
-async fn execute_all(mut sql: Sql, steps: impl IntoIterator<Item = String>) -> Result<(), ApiError> {
+async fn execute_all(sql: &mut Sql, steps: impl IntoIterator<Item = String>) -> Result<(), ApiError> {
     for step in steps {
         sql.change_catalog(&step).await.map_err(unavailable)?;
     }
-    sql.close().await;
     Ok(())
 }
 
@@ -71,11 +95,15 @@ impl Tenants for PostgresTenants {
         let mut sql = self.connect().await?;
         let mut steps = Vec::new();
 
-        if sql.query_bool(&format!("SELECT to_regrole('\"{user}\"') IS NULL")).await.map_err(unavailable)? {
+        let is_new = !logins::has_role(&mut sql, user).await.map_err(unavailable)?;
+        if is_new {
             // An empty record of limits stands for the instance's defaults.
             steps.push(format!(
                 r#"CREATE ROLE "{user}" CONNECTION LIMIT {DEFAULT_APP_CONNECTIONS}; COMMENT ON ROLE "{user}" IS '{{}}'"#
             ));
+        } else {
+            // A session could keep the old password alive by locking its role's row in a transaction.
+            self.disconnect(&mut sql, user).await?;
         }
         if !sql.has_database(database).await.map_err(unavailable)? {
             // No other tenant may slip in before the next step.
@@ -86,17 +114,43 @@ impl Tenants for PostgresTenants {
                ALTER ROLE "{user}" LOGIN PASSWORD '{}'"#,
             password.expose()
         ));
-        steps.push(format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{user}'"));
-        execute_all(sql, steps).await
+        execute_all(&mut sql, steps).await?;
+
+        if !is_new {
+            self.disconnect(&mut sql, user).await?;
+        }
+        sql.close().await;
+        Ok(())
     }
 
     async fn remove(&self, tenant: &Tenant) -> Result<(), ApiError> {
         let Tenant { user, database } = tenant;
-        let steps = [
-            format!(r#"DROP DATABASE IF EXISTS "{database}" WITH (FORCE)"#),
-            format!(r#"DROP ROLE IF EXISTS "{user}""#),
-        ];
-        execute_all(self.connect().await?, steps).await
+        let mut sql = self.connect().await?;
+
+        execute_all(&mut sql, [format!(r#"DROP DATABASE IF EXISTS "{database}" WITH (FORCE)"#)]).await?;
+        for login in DatabaseLogin::ALL {
+            self.remove_role(&mut sql, tenant, *login).await?;
+        }
+        execute_all(&mut sql, [format!(r#"DROP ROLE IF EXISTS "{user}""#)]).await?;
+        sql.close().await;
+        Ok(())
+    }
+
+    async fn ensure_login(&self, tenant: &Tenant, login: DatabaseLogin, password: &Secret) -> Result<(), ApiError> {
+        let mut sql = self.connect().await?;
+        if !logins::has_role(&mut sql, &tenant.user).await.map_err(unavailable)? {
+            return Err(ApiError::object_not_found("the database does not exist"));
+        }
+        logins::ensure(&self.database, &mut sql, tenant, login, password).await.map_err(unavailable)?;
+        sql.close().await;
+        Ok(())
+    }
+
+    async fn remove_login(&self, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
+        let mut sql = self.connect().await?;
+        self.remove_role(&mut sql, tenant, login).await?;
+        sql.close().await;
+        Ok(())
     }
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError> {

@@ -17,6 +17,7 @@ use flynn_identity::{Allow, Endpoints, Right};
 use flynn_types::backup::DumpHeader;
 use flynn_types::database::{DatabaseLimits, DatabaseUsage};
 use flynn_types::error::ApiError;
+use flynn_types::rotation::DatabaseLogin;
 use flynn_types::secret::Secret;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
@@ -45,6 +46,12 @@ pub trait Tenants: Send + Sync + 'static {
 
     /// Removes the tenant with its data and its connections. Succeeds if there is no such tenant.
     async fn remove(&self, tenant: &Tenant) -> Result<(), ApiError>;
+
+    /// Creates whatever is missing of a further user of the tenant, and sets its password. Its connections stay.
+    async fn ensure_login(&self, tenant: &Tenant, login: DatabaseLogin, password: &Secret) -> Result<(), ApiError>;
+
+    /// Ends such a user with its connections. Succeeds if there is none.
+    async fn remove_login(&self, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError>;
 
     async fn usage(&self, tenant: &Tenant) -> Result<DatabaseUsage, ApiError>;
 
@@ -77,6 +84,10 @@ pub fn endpoints() -> Endpoints<Arc<dyn Tenants>> {
         .route(Method::DELETE, "/tenants/{user}/{database}", MANAGERS, remove)
         .route(Method::GET, "/tenants/{user}/{database}", MANAGERS, usage)
         .route(Method::PUT, "/tenants/{user}/{database}/limits", MANAGERS, set_limits)
+        .route(Method::PUT, "/tenants/{user}/{database}/interim", MANAGERS, ensure_interim)
+        .route(Method::DELETE, "/tenants/{user}/{database}/interim", MANAGERS, remove_interim)
+        .route(Method::PUT, "/tenants/{user}/{database}/read-only", MANAGERS, ensure_read_only)
+        .route(Method::DELETE, "/tenants/{user}/{database}/read-only", MANAGERS, remove_read_only)
         .route(Method::GET, "/tenants/{user}/{database}/dump", MANAGERS, dump)
         .route(Method::PUT, "/tenants/{user}/{database}/dump", MANAGERS, load)
 }
@@ -109,6 +120,22 @@ async fn ensure(State(engine): Engine, tenant: Tenant, headers: HeaderMap) -> Re
 
 async fn remove(State(engine): Engine, tenant: Tenant) -> Result<(), Failure> {
     Ok(engine.remove(&tenant).await?)
+}
+
+async fn ensure_interim(State(engine): Engine, tenant: Tenant, headers: HeaderMap) -> Result<(), Failure> {
+    Ok(engine.ensure_login(&tenant, DatabaseLogin::Interim, &password(&headers)?).await?)
+}
+
+async fn remove_interim(State(engine): Engine, tenant: Tenant) -> Result<(), Failure> {
+    Ok(engine.remove_login(&tenant, DatabaseLogin::Interim).await?)
+}
+
+async fn ensure_read_only(State(engine): Engine, tenant: Tenant, headers: HeaderMap) -> Result<(), Failure> {
+    Ok(engine.ensure_login(&tenant, DatabaseLogin::ReadOnly, &password(&headers)?).await?)
+}
+
+async fn remove_read_only(State(engine): Engine, tenant: Tenant) -> Result<(), Failure> {
+    Ok(engine.remove_login(&tenant, DatabaseLogin::ReadOnly).await?)
 }
 
 async fn usage(State(engine): Engine, tenant: Tenant) -> Result<Json<DatabaseUsage>, Failure> {

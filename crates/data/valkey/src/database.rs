@@ -166,7 +166,8 @@ impl Valkey {
         }
 
         let file = self.settings.volume.join("valkey.conf");
-        User::SERVER.write(&file, &self.settings.configuration(standby))?;
+        User::SERVER
+            .write(&file, &self.settings.configuration(standby, &crate::passwords::stored_hashes(&self.settings)?))?;
         self.process.spawn(User::SERVER.command("valkey-server").arg(file)).map_err(ValkeyError::Spawn)
     }
 

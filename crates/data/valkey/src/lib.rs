@@ -17,6 +17,7 @@ mod connection;
 mod database;
 mod error;
 mod monitor;
+mod passwords;
 mod peer;
 mod repair;
 mod settings;

@@ -37,11 +37,14 @@ pub async fn run(
     let has_data = database.has_data();
     let server =
         LocalServer::<u64> { database: database.clone(), files, has_data, key, default_tunables: Tunables::default() };
+    let discovery = membership.discovery.clone();
+    let service = membership.service.clone();
     let appliance = Appliance::join(membership, server).await?;
     let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
 
     let crashed = database.process.wait_until_crashed();
-    let monitor = async { match tokio::join!(database.monitor(), database.end_long_holds()).0 {} };
+    let passwords = database.follow_passwords(&discovery, &service);
+    let monitor = async { match tokio::join!(database.monitor(), database.end_long_holds(), passwords).0 {} };
     appliance.serve(listener, routes, shutdown, crashed, monitor).await
 }
 

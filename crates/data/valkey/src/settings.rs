@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use flynn_sirenia::variables::{InvalidVariable, Variables};
+use flynn_types::rotation::password_hash;
 use flynn_types::secret::Secret;
-use sha2::{Digest as _, Sha256};
 
 use crate::PORT;
 
@@ -23,6 +23,7 @@ pub struct Settings {
     pub(crate) volume: PathBuf,
     listen: IpAddr,
     pub(crate) admin_password: Secret,
+    /// Holds only until the first rotation.
     pub(crate) app_password: Secret,
     /// Whether the server evicts keys and stores nothing.
     pub(crate) cache: bool,
@@ -63,8 +64,18 @@ impl Settings {
         self.volume.join("scratch")
     }
 
+    /// Returns the password with which dumps and loads log in as the app, whose own password the peer may not know.
+    pub(crate) fn tool_password(&self) -> Secret {
+        password_hash(&format!("tools {}", self.admin_password.expose())).into()
+    }
+
+    /// Returns the access rules that set all passwords of the app's user.
+    pub(crate) fn password_rules(&self, hashes: &[String]) -> Vec<String> {
+        hashes.iter().map(|hash| format!("#{hash}")).chain([password_rule(&self.tool_password())]).collect()
+    }
+
     /// Returns the configuration of a server that refuses writes and replicates from nobody.
-    pub(crate) fn configuration(&self, standby: bool) -> String {
+    pub(crate) fn configuration(&self, standby: bool, password_hashes: &[String]) -> String {
         let memory = self.memory_bytes;
         // A persistent server forks to rewrite its file, which can double its memory.
         let (append_only, policy, max_memory) =
@@ -88,7 +99,7 @@ impl Settings {
             "min-replicas-max-lag 5".to_owned(),
             format!("primaryauth {}", self.admin_password.expose()),
             format!("user {ADMIN_USER} on {} ~* &* +@all", password_rule(&self.admin_password)),
-            format!("user default on {} {APP_RIGHTS}", password_rule(&self.app_password)),
+            format!("user default on {} {APP_RIGHTS}", self.password_rules(password_hashes).join(" ")),
         ];
         if standby {
             lines.push(format!("replicaof {} 0", self.local_address().ip()));
@@ -99,5 +110,5 @@ impl Settings {
 
 /// Returns the access rule that sets a password without showing it.
 pub(crate) fn password_rule(password: &Secret) -> String {
-    format!("#{:x}", Sha256::digest(password.expose()))
+    format!("#{}", password_hash(password.expose()))
 }

@@ -7,11 +7,13 @@ use flynn_sirenia::process::User;
 use flynn_sirenia::tenants::{Tenant, Tenants};
 use flynn_types::database::{DatabaseLimits, DatabaseUsage, ReachedLimit};
 use flynn_types::error::{ApiError, with_causes};
+use flynn_types::rotation::{DatabaseLogin, password_hash};
 use flynn_types::secret::Secret;
 use tokio::process::Command;
 
 use crate::ValkeyError;
 use crate::database::{Mode, POLL_INTERVAL, Valkey};
+use crate::passwords::stored_hashes;
 
 /// A server that has just started runs for a moment before it has its role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +37,8 @@ impl Valkey {
     fn tool(&self, program: &str) -> Command {
         let mut command = User::TOOLS.command(program);
         command.arg("-h").arg(self.settings.local_address().ip().to_string());
-        command.env("REDISCLI_AUTH", self.settings.app_password.expose()).env("TMPDIR", self.settings.scratch_dir());
+        command.env("REDISCLI_AUTH", self.settings.tool_password().expose());
+        command.env("TMPDIR", self.settings.scratch_dir());
         command
     }
 
@@ -71,6 +74,28 @@ impl Tenants for Valkey {
         server.call(&["CLIENT", "KILL", "USER", "default"]).await?;
         server.call(&["FLUSHALL", "ASYNC"]).await?;
         server.call(&["FUNCTION", "FLUSH"]).await?;
+        Ok(())
+    }
+
+    /// The app's user can have several passwords, which come through discovery. This only confirms that one has arrived.
+    async fn ensure_login(&self, _: &Tenant, login: DatabaseLogin, password: &Secret) -> Result<(), ApiError> {
+        if login == DatabaseLogin::ReadOnly {
+            return Err(ApiError::validation("", "a Redis has no read-only user"));
+        }
+        let hashes = stored_hashes(&self.settings).map_err(ValkeyError::from)?;
+        if hashes.contains(&password_hash(password.expose())) {
+            Ok(())
+        } else {
+            Err(ApiError::unavailable("the server does not accept the new password yet"))
+        }
+    }
+
+    /// Confirms that only one password is left.
+    async fn remove_login(&self, _: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
+        let hashes = stored_hashes(&self.settings).map_err(ValkeyError::from)?;
+        if login == DatabaseLogin::Interim && hashes.len() > 1 {
+            return Err(ApiError::unavailable("the server still accepts the old password"));
+        }
         Ok(())
     }
 

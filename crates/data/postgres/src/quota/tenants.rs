@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::plan::WriteBlock;
 use crate::sql::{Sql, SqlError};
 
-/// Names with `~` belong to a restore that is under way.
+/// Names with `~` belong to a restore that is under way. The sessions of a tenant's further users count as its own, by the
+/// end that their names share (`SHARED_SUFFIX_LEN`).
 const LIST: &str = "SELECT to_json(tenant)::text FROM (
     SELECT rolname AS role, quote_ident(rolname) AS quoted_role, rolconnlimit AS connection_limit, databases, written_rows,
         shobj_description(pg_roles.oid, 'pg_authid') AS comment,
@@ -22,11 +23,11 @@ const LIST: &str = "SELECT to_json(tenant)::text FROM (
         FROM pg_database JOIN pg_stat_database ON datid = oid WHERE pg_database.datname NOT LIKE '%~%' GROUP BY datdba
     ) owned ON datdba = pg_roles.oid
     LEFT JOIN (
-        SELECT usesysid, json_agg(json_build_object(
+        SELECT right(usename, 28) AS suffix, json_agg(json_build_object(
             'pid', pid, 'is_client', leader_pid IS NULL, 'is_writing', backend_xid IS NOT NULL
         ) ORDER BY state <> 'idle', backend_start DESC) AS sessions
-        FROM pg_stat_activity GROUP BY usesysid
-    ) active ON usesysid = pg_roles.oid
+        FROM pg_stat_activity GROUP BY 1
+    ) active ON suffix = right(rolname, 28)
     WHERE NOT rolsuper
 ) tenant";
 
