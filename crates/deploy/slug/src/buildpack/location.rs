@@ -38,7 +38,7 @@ impl Location {
         // git and curl would treat a leading dash as an option.
         if !is_address || url.starts_with('-') || reference.is_some_and(|reference| reference.starts_with('-')) {
             let reason = "neither the name of a built-in one nor the address of a git repository or an archive";
-            return Err(BuildError::InvalidBuildpack { url: text.to_owned(), reason });
+            return Err(BuildError::InvalidBuildpack { url: without_secrets(text), reason });
         }
         let path = url.split('?').next().unwrap_or(url);
         let url = url.to_owned();
@@ -50,11 +50,35 @@ impl Location {
     }
 }
 
+/// Returns the name of a buildpack for messages, which viewers read. Any part of an address but its last may hold a token.
+pub(super) fn without_secrets(text: &str) -> String {
+    let path = text.split(['?', '#']).next().unwrap_or(text).trim_end_matches('/');
+    if !path.contains(['@', ':']) {
+        return path.to_owned();
+    }
+    path.rsplit(['/', ':', '@']).next().unwrap_or_default().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn a_message_names_a_buildpack_without_the_token_in_its_address() {
+        for (text, expected) in [
+            ("heroku/nodejs", "heroku/nodejs"),
+            ("https://ci:t0ken@example.com/team/pack.git#v2", "pack.git"),
+            ("https://example.com/t0ken/pack.tgz?signature=t0ken/t0ken", "pack.tgz"),
+            ("https://t0ken@example.com/", "example.com"),
+        ] {
+            assert_eq!(without_secrets(text), expected);
+        }
+
+        let refusal = Location::parse("https://t0ken@example.com/pack#-x", &[]).unwrap_err();
+        assert!(!refusal.to_string().contains("t0ken"), "{refusal}");
+    }
 
     #[test]
     fn names_and_urls_are_parsed() {

@@ -56,7 +56,7 @@ pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Re
             Location::Remote(source) => fetch::fetch(&source, order, &dirs.fetched().join(index.to_string()), hooks)?,
         };
         let detected = run_detect(&dir, dirs, hooks)?;
-        let detected = detected.ok_or_else(|| BuildError::DetectFailed { name: url.clone() })?;
+        let detected = detected.ok_or_else(|| BuildError::DetectFailed { name: location::without_secrets(url) })?;
         output::title(format_args!("{detected} app detected"));
         last.clone_from(&detected);
         Buildpack { dir, detected }.compile_and_release(dirs, hooks)?;
