@@ -2,12 +2,26 @@
 //
 // An OpenID Connect server for tests, with the client `flynn` and its secret `secret`. It asks for no password.
 // The login name NAME+GROUP+GROUP gives the subject NAME, the address NAME@example.com and the claim `groups`.
+// In place of the last group, one of the words in DEVIATIONS changes the claims as some providers do.
 
 import { generateKeyPairSync, randomUUID } from "node:crypto";
 import { text } from "node:stream/consumers";
 import Provider from "oidc-provider";
 
 const LIFETIME_SECONDS = 3600;
+
+const DEVIATIONS: Record<string, object> = {
+  // Authentik calls every address unverified.
+  unverified: { email_verified: false },
+  // Entra ID sends no such claim.
+  undeclared: { email_verified: undefined },
+  // Beyond 200 groups, Entra ID names a source to ask instead.
+  overage: {
+    groups: undefined,
+    _claim_names: { groups: "src1" },
+    _claim_sources: { src1: { endpoint: "https://graph.example.com/getMemberObjects" } },
+  },
+};
 
 // The library's own pages load a font from the internet, and use the whole login name as the subject.
 const LOGIN_PAGE = `<!doctype html><html lang="en"><title>Identity provider</title>
@@ -46,13 +60,11 @@ const provider = new Provider(`http://${address}:${port}`, {
   conformIdTokenClaims: false,
   findAccount: (_context, name) => ({
     accountId: name,
-    claims: () => ({
-      sub: name,
-      name,
-      email: `${name}@example.com`,
-      email_verified: true,
-      groups: groupsByName.get(name) ?? [],
-    }),
+    claims: () => {
+      const groups = groupsByName.get(name) ?? [];
+      const deviation = DEVIATIONS[groups.at(-1) ?? ""];
+      return { sub: name, name, email: `${name}@example.com`, email_verified: true, groups, ...deviation };
+    },
   }),
 });
 

@@ -22,9 +22,8 @@ dashboard_npm() (cd "$dashboard" && PATH=$node_dir:$PATH npm "$@")
 
 hash_files() { find "$@" -type f -print0 | LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum; }
 
-# Does nothing if the sources are unchanged. Prints only to stderr, because callers print paths.
-build_dashboard() (
-  # Tests call this concurrently, through script/release.
+install_dashboard_packages() (
+  # Tests call this concurrently, and so does the build below.
   cd "$dashboard" && exec 9<. && flock 9 && install_node || return
 
   packages=$(hash_files package.json package-lock.json)
@@ -32,6 +31,11 @@ build_dashboard() (
     dashboard_npm ci --loglevel=error >&2 || return
     echo "$packages" >node_modules/.installed
   fi
+)
+
+# Does nothing if the sources are unchanged. Prints only to stderr, because callers print paths.
+build_dashboard() (
+  install_dashboard_packages && cd "$dashboard" && exec 9<. && flock 9 || return
 
   sources=$(hash_files index.html src package*.json tsconfig.json vite.config.ts ../docs/openapi.json ! -name schema.d.ts)
   if [ ! -f dist/index.html ] || [ "$sources" != "$(cat node_modules/.built 2>/dev/null)" ]; then

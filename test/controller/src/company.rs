@@ -1,13 +1,14 @@
 //! People share a cluster. This module sets up two teams, and acts as their members.
 
 use base64::Engine as _;
-use flynn_controller::{Config, TokenKey};
+use flynn_controller::{Config, Mode, TokenKey};
 use flynn_test_support::tokens::Authority;
 use flynn_types::access::{AuditEntry, Invitation, Token};
 use flynn_types::controller::{App, Release};
 use http::Method;
 use serde_json::{Value, json};
 use sha2::Digest as _;
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::controller::{Controller, Response, manifest, provider};
@@ -56,11 +57,16 @@ pub fn http_route(domain: &str, path: &str, service: &str) -> Value {
 
 impl Company {
     pub async fn new() -> Self {
+        Self::start_in(Mode::Standalone, |_| {}).await
+    }
+
+    pub async fn start_in(mode: Mode, change: impl FnOnce(&mut Config)) -> Self {
         let outside_issuer = Authority::default();
-        let controller = Controller::start_with(|config: &mut Config| {
+        let controller = Controller::start_in(Controller::database().await, mode, |config: &mut Config| {
             config.default_route_domain = "example.com".into();
             config.log_aggregator = "invalid".into();
             config.tokens = TokenKey::parse(&outside_issuer.public_key(), TokenKey::DEFAULT_MAX_LIFETIME).ok();
+            change(config);
         })
         .await;
         let post = async |path: &str, body: Value| id_of(&controller.post(path, &body).await);
@@ -121,7 +127,11 @@ impl Company {
 
     /// Returns the client of a new member after `flynn login`.
     pub async fn member(&self, name: &str, team: &str, role: &str) -> Caller<'_> {
-        let mut browser = self.join(name, team, role).await;
+        self.log_in_client(&mut self.join(name, team, role).await).await
+    }
+
+    /// Returns the client after a `flynn login` that the browser's person has confirmed.
+    pub async fn log_in_client(&self, browser: &mut Browser<'_>) -> Caller<'_> {
         let code = browser.authorize().await;
         self.bearer(browser.redeem(&code, VERIFIER).await.json::<Value>()["access_token"].as_str().unwrap())
     }
@@ -134,6 +144,12 @@ impl Company {
 
     pub async fn protect_shop(&self) {
         self.controller.post("/apps/shop/access", &json!({ "is_protected": true })).await.empty();
+    }
+
+    /// Changes the database directly, as time or an earlier release would have.
+    pub async fn execute(&self, statements: &str) {
+        let mut sql = PgConnection::connect_with(&self.controller.database.options()).await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(statements.to_owned())).execute(&mut sql).await.unwrap();
     }
 
     pub async fn audit(&self, query: &str) -> Vec<AuditEntry> {
@@ -191,10 +207,14 @@ impl Browser<'_> {
             ("x-forwarded-for", &self.address),
         ];
         let response = self.controller.raw(Method::POST, path, &headers, &body.to_string()).await;
+        self.keep_cookies(&response);
+        response
+    }
+
+    pub fn keep_cookies(&mut self, response: &Response) {
         for line in response.headers.get_all("set-cookie") {
             self.cookies = format!("{}; {}", line.to_str().unwrap().split(';').next().unwrap(), self.cookies);
         }
-        response
     }
 
     pub async fn accept(&mut self, invitation: &Invitation) -> Response {

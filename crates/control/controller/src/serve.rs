@@ -38,7 +38,7 @@ pub enum ServeError {
 
 /// Runs the API until `shutdown` is cancelled: waits for the database, brings it up to date, serves.
 pub async fn serve(
-    config: Config,
+    mut config: Config,
     database: PgConnectOptions,
     listener: TcpListener,
     mode: Mode,
@@ -52,6 +52,9 @@ pub async fn serve(
     if shutdown.run_until_cancelled(adopt_volumes(&pool)).await.is_none() {
         return Ok(());
     }
+
+    let inherits = async { store::cluster::inherits_access(&mut *flynn_database::acquire(&pool).await?).await };
+    config.inherits_access = inherits.await.map_err(ServeError::Database)?;
 
     // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };

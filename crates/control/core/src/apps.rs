@@ -2,7 +2,7 @@
 
 mod names;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_store as store;
 use flynn_store::{Change, Error, HasUuid, NewEvent, Op, Result, forbidden, invalid};
@@ -11,11 +11,13 @@ use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, MAX_DRAIN_TIMEOUT_SECS, Strategy, app_meta, check_app_name,
 };
 use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::team::TeamLimit;
 use tracing::warn;
 
 use crate::audit;
 use crate::auth::Caller;
 use crate::domain::MAX_LABEL_LEN;
+use crate::limits::LimitCheck;
 use crate::platform_guard::PlatformGuard;
 use crate::routes::{self, dashboard};
 use crate::state::ApiState;
@@ -51,8 +53,11 @@ pub async fn create(api: &ApiState, caller: &Caller, mut app: App, team: String)
         app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), format!("{:.50}-{:.6}", app.name, app.id));
     }
 
+    set_cluster_access(None, &mut app)?;
+    let limits = LimitCheck::begin(change.sql(), caller, &team, &[TeamLimit::Apps]).await?;
     let created = store::app::insert(change.sql(), &app).await.map_err(|err| explain_insert_error(err, &app))?;
     store::access::update(change.sql(), created.uuid()?, &team, false).await?;
+    limits.finish(change.sql()).await?;
     caller.require(change.sql(), Action::Read, &created.id).await?;
     change.emit(event(&created).op(Op::Create));
     change.commit().await?;
@@ -113,17 +118,40 @@ async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut tea
 }
 
 fn check_system_flags(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Result<()> {
-    if [app_meta::SYSTEM, app_meta::CRITICAL].iter().any(|key| old.get(*key) != new.get(*key)) {
+    if [app_meta::SYSTEM, app_meta::CRITICAL, app_meta::CLUSTER_ACCESS].iter().any(|key| old.get(*key) != new.get(*key))
+    {
         return Err(forbidden("changing the system app flags requires a cluster key"));
     }
     Ok(())
 }
 
+/// Keeps a system app from controlling the cluster unless an administrator says so. One of an earlier release keeps doing so.
+fn set_cluster_access(old: Option<&App>, app: &mut App) -> Result<()> {
+    let key = app_meta::CLUSTER_ACCESS;
+    if app.meta.get(key).is_some_and(|value| value.parse::<bool>().is_err()) {
+        return Err(invalid("", format!("{key} must be true or false")));
+    }
+    if !app.is_system() {
+        return Ok(());
+    }
+
+    // The catalogue has the rights of the platform's own apps.
+    if is_reserved(&app.name) {
+        app.meta.remove(key);
+    } else if !old.is_some_and(|old| old.is_system() && !old.meta.contains_key(key)) {
+        app.meta.entry(key.to_owned()).or_insert_with(|| false.to_string());
+    }
+    Ok(())
+}
+
 /// Clients and components find the platform's apps by name, also those that a cluster lacks.
-pub(crate) fn check_name_is_not_reserved(name: &str) -> Result<()> {
-    if flynn_catalogue::Catalogue::own().component(name).is_some()
+pub fn is_reserved(name: &str) -> bool {
+    flynn_catalogue::Catalogue::own().component(name).is_some()
         || flynn_types::engine::InstanceName::parse(name).is_some()
-    {
+}
+
+pub(crate) fn check_name_is_not_reserved(name: &str) -> Result<()> {
+    if is_reserved(name) {
         return Err(invalid("name", format!("{name} belongs to the platform: choose another")));
     }
     Ok(())
@@ -218,7 +246,8 @@ pub async fn update(
     changes: AppUpdate,
 ) -> Result<App> {
     let mut change = api.change().await?;
-    let mut app = store::app::lock(change.sql(), &app.id).await?;
+    let old = store::app::lock(change.sql(), &app.id).await?;
+    let mut app = old.clone();
 
     if let Some(strategy) = changes.strategy {
         one_of("strategy", &strategy, &STRATEGIES)?;
@@ -237,6 +266,7 @@ pub async fn update(
         app.meta = meta;
         app.meta.remove(app_meta::SERVICE_PREFIX);
         app.meta.extend(prefix);
+        set_cluster_access(Some(&old), &mut app)?;
     }
 
     if let Some(seconds) = changes.deploy_timeout {
@@ -244,10 +274,25 @@ pub async fn update(
         app.deploy_timeout = seconds;
     }
 
+    audit::describe(describe_update(&old, &app));
     let app = store::app::update(change.sql(), &app).await?;
     change.emit(event(&app).op(Op::Update));
     change.commit().await?;
     Ok(app)
+}
+
+fn describe_update(old: &App, new: &App) -> String {
+    let keys: BTreeSet<_> = old.meta.keys().chain(new.meta.keys()).collect();
+    let mut changed: Vec<_> =
+        keys.into_iter().filter(|key| old.meta.get(*key) != new.meta.get(*key)).map(String::as_str).collect();
+    changed.extend((old.strategy != new.strategy).then_some("the strategy"));
+    changed.extend((old.deploy_timeout != new.deploy_timeout).then_some("the deploy timeout"));
+
+    if changed.is_empty() {
+        "Save the app's settings unchanged".to_owned()
+    } else {
+        format!("Change {}", changed.join(", "))
+    }
 }
 
 /// Everything else refers to the app by its id, and its services keep their names.
@@ -270,12 +315,14 @@ pub async fn rename(api: &ApiState, caller: &Caller, app: &App, name: String) ->
     app.meta.insert(app_meta::SERVICE_PREFIX.to_owned(), old.service_prefix().to_owned());
     store::app::record_former_name(change.sql(), &old).await?;
     let app = store::app::update(change.sql(), &app).await?;
+    let limits = LimitCheck::of_app(change.sql(), caller, &app, &[TeamLimit::Routes]).await?;
     routes::add_default(api, &mut change, &app, routes::default_domain(api, &old)).await.map_err(|err| match err {
         Error::Api(err) if err.code == ErrorCode::Conflict => {
             already_exists(format!("another app has the address for the name {}: remove that route first", app.name))
         }
         err => err,
     })?;
+    limits.finish(change.sql()).await?;
     change.emit(event(&app).op(Op::Update));
     change.commit().await?;
 

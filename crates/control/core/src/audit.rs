@@ -13,7 +13,7 @@ use axum::extract::{ConnectInfo, Request};
 use axum::response::Response;
 use flynn_store as store;
 use flynn_store::access::OwnedApp;
-use flynn_store::{AppUuid, Result, draft};
+use flynn_store::{Result, draft};
 use flynn_types::access::{AuditEntry, AuditKind};
 use flynn_types::error::{ApiError, with_causes};
 use tracing::warn;
@@ -75,7 +75,7 @@ pub async fn as_cluster_key<T>(
 }
 
 async fn write_alone(api: &ApiState, draft: &Draft) -> Result<()> {
-    let writing = async { store::audit::insert(&mut *api.sql().await?, &draft.entry, draft.app_id.map(AppUuid)).await };
+    let writing = async { store::audit::write(&mut *api.sql().await?, draft).await };
     let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     written.map_err(|_| ApiError::unavailable("the audit log takes no entries: the database does not answer"))?
 }
@@ -87,7 +87,7 @@ fn client_address(request: &Request) -> Option<IpAddr> {
     forwarded.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.ip()))
 }
 
-/// The entry names the first app that was checked.
+/// Each app that was checked gets an entry.
 pub fn concerns_app(owned: &OwnedApp, may_reveal: bool) {
     with(|draft| {
         draft.may_reveal = Some(may_reveal && draft.may_reveal != Some(false));
@@ -97,17 +97,33 @@ pub fn concerns_app(owned: &OwnedApp, may_reveal: bool) {
             draft.entry.team.clone_from(&owned.team);
         }
     });
+    touches_app(owned);
 }
+
+/// Gives an app an entry although the caller needs no right for it. Call this after the request's own app was checked.
+pub fn touches_app(owned: &OwnedApp) {
+    with(|draft| {
+        let app = draft::ConcernedApp { id: owned.id.0, name: owned.app.name.clone(), team: owned.team.clone() };
+        let is_first = draft.app_id == Some(app.id) && draft.entry.team == app.team;
+        if !is_first && !draft.other_apps.contains(&app) {
+            draft.other_apps.push(app);
+        }
+    });
+}
+
+/// Begins the description of a revealed secret. The names follow, separated by commas.
+pub const REVEAL_PREFIX: &str = "Reveal ";
 
 /// Records that the response shows these secrets.
 pub async fn write_reveal(api: &ApiState, names: BTreeSet<String>) -> Result<()> {
     let mut draft = with(|draft| draft.clone());
     draft.entry.kind = AuditKind::Reveal;
-    draft.entry.description = format!("Reveal {}", Vec::from_iter(names).join(", "));
+    draft.entry.description = format!("{REVEAL_PREFIX}{}", Vec::from_iter(names).join(", "));
 
-    // During a drain or an update, the daemons read all formations several times a second.
+    // During a drain or an update, the daemons read all formations several times a second. One clone takes several requests.
     let is_polling = draft.entry.actor == credentials::CLUSTER_KEY && draft.app_id.is_none();
-    if is_polling && api.repeats.is_repeat(&draft.entry) {
+    let is_clone = draft.entry.request.ends_with("/clone");
+    if (is_polling || is_clone) && api.repeats.is_repeat(&draft.entry) {
         return Ok(());
     }
     write_alone(api, &draft).await

@@ -27,14 +27,14 @@ impl RefusalLimiter {
 
 /// Remembers the requests for lists that were recorded a moment ago.
 #[derive(Default)]
-pub struct RepeatFilter(Mutex<BTreeMap<[String; 3], Instant>>);
+pub struct RepeatFilter(Mutex<BTreeMap<[String; 4], Instant>>);
 
 impl RepeatFilter {
     pub fn is_repeat(&self, entry: &AuditEntry) -> bool {
         let mut recent = self.0.lock();
         recent.retain(|_, recorded| recorded.elapsed() < REPEAT_WINDOW);
 
-        let key = [entry.address.clone(), entry.request.clone(), entry.description.clone()];
+        let key = [entry.actor.clone(), entry.address.clone(), entry.request.clone(), entry.description.clone()];
         let is_repeat = recent.contains_key(&key);
         recent.entry(key).or_insert_with(Instant::now);
         is_repeat

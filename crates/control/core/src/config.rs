@@ -18,6 +18,8 @@ use crate::domain;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 const DEFAULT_MAX_OBJECTS: i64 = 100_000;
+/// Leaves room to replace a token once a year.
+const DEFAULT_MAX_TOKEN_DAYS: i64 = 400;
 const DEFAULT_AUDIT_RETENTION_DAYS: i64 = 400;
 
 /// The controller's settings, except for its database.
@@ -38,13 +40,20 @@ pub struct Config {
     /// Whether downloads for a build follow the app's network rules. By default, they do unless the cluster predates that.
     pub confine_fetches: Option<bool>,
     pub audit_retention_days: i64,
+    /// The longest lifetime of a new token.
+    pub max_token_days: i64,
+    /// The cluster keeps the defaults of the release that has created it. The database says so, and no variable does.
+    pub inherits_access: bool,
+    /// The operator has seen what the cluster has inherited, so the status no longer lists it.
+    pub accepts_inherited_access: bool,
     /// Default routes get automatic certificates while those are enabled.
     pub auto_tls: bool,
     /// Seed for generated app names.
     pub name_seed: Vec<u8>,
     /// Logs every request with its body.
     pub audit: bool,
-    /// Origins that browsers may call from, with `*` and `?` as wildcards. `None` allows all.
+    /// Origins that browsers may call from, with `*` and `?` as wildcards. `None` allows none, unless the cluster
+    /// inherits its access.
     pub cors_origins: Option<Vec<String>>,
     /// HTTP and HTTPS ports that routes may name besides the default ones, and ports that TCP routes may not have.
     pub ports: Ports,
@@ -81,6 +90,8 @@ pub mod vars {
     pub const DEFAULT_ROUTE_DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
     pub const DASHBOARD_DOMAIN: &str = "DASHBOARD_DOMAIN";
     pub const AUDIT_RETENTION_DAYS: &str = "AUDIT_RETENTION_DAYS";
+    pub const MAX_TOKEN_DAYS: &str = "MAX_TOKEN_DAYS";
+    pub const ACCEPT_INHERITED_ACCESS: &str = "ACCEPT_INHERITED_ACCESS";
     pub const CONFINE_BUILD_FETCHES: &str = "CONFINE_BUILD_FETCHES";
     /// `true` for the controller that a restore starts on the database of a backup.
     pub const RESTORE_MODE: &str = "RESTORE_MODE";
@@ -111,6 +122,9 @@ impl Config {
             confine_fetches: None,
             single_sign_on: None,
             audit_retention_days: DEFAULT_AUDIT_RETENTION_DAYS,
+            max_token_days: DEFAULT_MAX_TOKEN_DAYS,
+            inherits_access: false,
+            accepts_inherited_access: false,
             name_seed: vec![0; 10],
             auto_tls: false,
             audit: false,
@@ -181,6 +195,8 @@ impl Config {
             confine_fetches: var(vars::CONFINE_BUILD_FETCHES).parse().ok(),
             single_sign_on: SingleSignOn::from_vars(&var)?,
             audit_retention_days: limit(vars::AUDIT_RETENTION_DAYS, DEFAULT_AUDIT_RETENTION_DAYS)?,
+            max_token_days: limit(vars::MAX_TOKEN_DAYS, DEFAULT_MAX_TOKEN_DAYS)?,
+            accepts_inherited_access: var(vars::ACCEPT_INHERITED_ACCESS) == "true",
             auto_tls: var(vars::AUTO_TLS) == "true",
             name_seed,
             audit: var(vars::AUDIT_LOG) == "true",

@@ -13,17 +13,17 @@ use flynn_database::tasks::{Start, Task};
 use flynn_store as store;
 use flynn_store::access::OwnedApp;
 use flynn_store::deleted::Deleted;
-use flynn_store::{Change, Error, HasUuid as _, Result};
-use flynn_types::access::Action;
+use flynn_store::{Change, Error, HasUuid as _, Result, invalid};
+use flynn_types::access::{Action, Role};
 use flynn_types::controller::{App, Resource};
 use flynn_types::deleted::Undeleted;
 use sqlx::PgConnection;
 
 use crate::auth::Caller;
-use crate::operations;
+use crate::limits::{self, LimitCheck};
 use crate::platform_guard::PlatformGuard;
-use crate::quota;
 use crate::state::ApiState;
+use crate::{audit, network, operations, quota};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
@@ -46,7 +46,7 @@ pub async fn delete_app(api: &ApiState, guard: PlatformGuard, app: &App, deletio
     {
         Task::AppDeletion(app).enqueue(change.sql(), Start::Now).await?;
     } else {
-        app::hide_app(&mut change, &app).await?;
+        app::hide_app(api, &mut change, &app).await?;
     }
     change.commit().await?;
     announce(api);
@@ -61,43 +61,94 @@ pub fn announce(api: &ApiState) {
     api.wakeups.instances.wake();
 }
 
-/// Undoing a deletion, or making it final, takes the same right as deleting.
-async fn lock(sql: &mut PgConnection, caller: &Caller, id: &str) -> Result<(Deleted, OwnedApp)> {
+async fn lock(sql: &mut PgConnection, id: &str) -> Result<Deleted> {
     let deleted = store::deleted::lock(sql, store::parse_uuid(id)?).await?;
-    let deleted = deleted.filter(|it| !it.is_due && !it.is_part_of_app).ok_or(Error::NotFound)?;
-    let action = if deleted.is_app() { Action::Delete } else { Action::Deploy };
-    let owner = caller.require(sql, action, &deleted.app_id.to_string()).await?;
-    Ok((deleted, owner))
+    deleted.filter(|it| !it.is_due && !it.is_part_of_app).ok_or(Error::NotFound)
 }
 
-/// Brings an app or a resource back, under `name` unless that is empty. Also returns the resources whose credentials the caller
-/// has to make work again before it commits.
+fn describe(verb: &str, deleted: &Deleted) {
+    let object = &deleted.object;
+    audit::describe(match deleted.is_app() {
+        true => format!("{verb} the app {}", object.app),
+        false => format!("{verb} the {} resource {}", object.kind, object.id),
+    });
+}
+
+/// The choices for an object that comes back. An empty one keeps what the object had.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+pub struct UndeleteOptions {
+    #[serde(rename = "as")]
+    name: String,
+    /// Only for an app whose team was deleted too.
+    team: String,
+}
+
+/// Brings an app or a resource back, which takes the same right as deleting it. Also returns the resources whose credentials the
+/// caller has to make work again before it commits.
 pub async fn undelete(
     api: &ApiState,
     change: &mut Change,
     caller: &Caller,
     id: &str,
-    name: String,
+    options: UndeleteOptions,
 ) -> Result<(Undeleted, Vec<Resource>)> {
-    let (deleted, owner) = lock(change.sql(), caller, id).await?;
-    let usage = store::team::usage(change.sql(), &owner.team).await?;
+    let deleted = lock(change.sql(), id).await?;
+    let action = if deleted.is_app() { Action::Delete } else { Action::Deploy };
+    let mut owner = caller.require(change.sql(), action, &deleted.app_id.to_string()).await?;
+    describe("Undelete", &deleted);
 
+    if deleted.is_app() && owner.team.is_empty() {
+        owner = adopt(api, change.sql(), caller, owner, options.team).await?;
+    } else if !options.team.is_empty() && options.team != owner.team {
+        return Err(invalid(
+            "",
+            format!("it comes back into the team {}: `flynn access move` moves an app", owner.team),
+        ));
+    }
+
+    let usage = store::team::usage(change.sql(), &owner.team).await?;
+    let limits = LimitCheck::begin(change.sql(), caller, &owner.team, &limits::OF_APP).await?;
     let undeleted = if deleted.is_app() {
-        app::undelete_app(api, change, deleted, &owner, name).await?
+        app::undelete_app(api, change, deleted, &owner, options.name).await?
     } else {
-        resource::undelete(change, &deleted, &name).await?
+        resource::undelete(change, &deleted, &options.name).await?
     };
 
     if caller.is_bound_by_teams() {
         quota::check_growth_since(change.sql(), &owner.team, usage).await?;
     }
+    limits.finish(change.sql()).await?;
     Ok(undeleted)
+}
+
+/// Gives an app whose team was deleted to another team, without the roles and the links that it had.
+async fn adopt(
+    api: &ApiState,
+    sql: &mut PgConnection,
+    caller: &Caller,
+    old: OwnedApp,
+    team: String,
+) -> Result<OwnedApp> {
+    if team.is_empty() {
+        let text = format!("the team of {} was deleted: name the team that gets the app with --team", old.app.name);
+        return Err(invalid("", text));
+    }
+    caller.require_in_team(sql, Role::Developer, &team).await.map_err(|err| err.naming("team", &team))?;
+
+    let adopted = OwnedApp { team, ..old };
+    store::access::update(sql, adopted.id, &adopted.team, adopted.is_protected).await?;
+    store::grant::delete_of_app(sql, adopted.id).await?;
+    network::remove_foreign_links(api, sql, &adopted, false).await?;
+    Ok(adopted)
 }
 
 /// Has the data of a deleted app or resource purged in the background.
 pub async fn purge(api: &ApiState, caller: &Caller, id: &str) -> Result<()> {
     let mut change = api.change().await?;
-    let (deleted, _) = lock(change.sql(), caller, id).await?;
+    let deleted = lock(change.sql(), id).await?;
+    caller.require(change.sql(), Action::Delete, &deleted.app_id.to_string()).await?;
+    describe("Purge", &deleted);
     store::deleted::make_due(change.sql(), deleted.id).await?;
     change.commit().await?;
     announce(api);

@@ -7,15 +7,16 @@ use flynn_types::controller::{
     App, Deployment, DeploymentEvent, DeploymentStatus, EventType, Release, Strategy, app_meta,
 };
 use flynn_types::error::ApiError;
+use flynn_types::team::TeamLimit;
 
 use crate::app_data::attachments;
 use crate::auth::Caller;
-use crate::history;
-use crate::operations;
+use crate::limits::LimitCheck;
 use crate::platform_guard::PlatformGuard;
 use crate::quota::{self, Demand};
 use crate::releases::{make_current, of_app};
 use crate::state::ApiState;
+use crate::{audit, history, operations};
 
 /// Existing clients compare this text.
 const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progress for this app.";
@@ -33,14 +34,25 @@ pub async fn create(
     operations::check_not_held(change.sql(), &app.id).await?;
     let release = of_app(&mut change, &app, release_id).await?;
     guard.check_release(change.sql(), &app, &release).await?;
-    attachments::settle(change.sql(), &app).await?;
-    history::catch_up(change.sql(), &app).await?;
 
-    let (old, deployment) = snapshot(&mut change, &app, &release).await?;
+    audit::describe(format!("Deploy the release {}", release.id));
+    let limits = LimitCheck::of_app(change.sql(), caller, &app, &[TeamLimit::Disk]).await?;
+    let deployment = begin(&mut change, caller, &app, release).await?;
+    limits.finish(change.sql()).await?;
+    change.commit().await?;
+    Ok(deployment)
+}
+
+/// Does the work of [`create`] in the caller's transaction. The caller holds the app's lock.
+pub async fn begin(change: &mut Change, caller: &Caller, app: &App, release: Release) -> Result<Deployment> {
+    attachments::settle(change.sql(), app).await?;
+    history::catch_up(change.sql(), app).await?;
+
+    let (old, deployment) = snapshot(change, app, &release).await?;
     if let Some(old) = old.as_ref().filter(|_| caller.is_bound_by_teams()) {
         let before = Demand::of_formation(old, &deployment.processes);
         let after = Demand::of_formation(&release, &deployment.processes);
-        quota::check(change.sql(), &app, after.beyond(before)).await?;
+        quota::check(change.sql(), app, after.beyond(before)).await?;
     }
     let nothing_runs = deployment.processes.values().sum::<i64>() == 0;
     let status = if nothing_runs { DeploymentStatus::Complete } else { DeploymentStatus::Pending };
@@ -51,10 +63,10 @@ pub async fn create(
         inserted.map_err(|err| if err.is_constraint("isolate_deploys") { invalid("", IN_PROGRESS) } else { err })?;
 
     if nothing_runs {
-        make_current(&mut change, &app, &release).await?;
+        make_current(change, app, &release).await?;
     } else {
         let id = DeploymentUuid::parse(&deployment.id)?;
-        if let Some(entry) = history::record_deployment(change.sql(), &app, release.uuid()?, id).await? {
+        if let Some(entry) = history::record_deployment(change.sql(), app, release.uuid()?, id).await? {
             change.log(&app.id, format!("deploying v{}: {}", entry.number, entry.description));
         }
         Task::Deployment(task_of(&deployment)).enqueue(change.sql(), Start::Now).await?;
@@ -67,7 +79,6 @@ pub async fn create(
         ..DeploymentEvent::default()
     };
     change.emit(NewEvent::new(EventType::Deployment, &deployment.id, &event).app_str(&app.id).op(Op::Create));
-    change.commit().await?;
     Ok(deployment)
 }
 

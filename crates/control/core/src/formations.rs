@@ -69,8 +69,7 @@ pub async fn set(
     describe(&update);
     scale::check(&api.config, &update, &release, "processes")?;
     guard.check_scale(api, change.sql(), &app, &release, &update.as_formation()).await?;
-    scale::check_quota(&mut change, caller, &app, &release, &update).await?;
-    scale::apply(&mut change, &app, &release, update).await?;
+    scale::apply_within_quota(&mut change, caller, &app, &release, update).await?;
     let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
     stored.map(|stored| stored.formation).ok_or(Error::NotFound)
@@ -115,8 +114,7 @@ pub async fn request(
         describe(&update);
         scale::check(&api.config, &update, &release, "new_processes")?;
         guard.check_scale(api, change.sql(), &app, &release, &update.as_formation()).await?;
-        scale::check_quota(&mut change, caller, &app, &release, &update).await?;
-        scale::apply(&mut change, &app, &release, update).await?
+        scale::apply_within_quota(&mut change, caller, &app, &release, update).await?
     } else {
         scale::finish(&mut change, &app, &release, &request).await?
     };

@@ -198,7 +198,14 @@ impl JobPlan {
     pub async fn check_quota(&mut self, api: &ApiState) -> Result<()> {
         let demand = Demand::of_job(&self.new.resources);
         self.new.meta.insert(store::team::MEMORY_META.to_owned(), demand.memory_bytes.to_string());
-        quota::check(&mut *api.sql().await?, &self.app, demand).await
+        let sql = &mut *api.sql().await?;
+        quota::check(sql, &self.app, demand).await?;
+
+        // A team without room must still be able to run the command that makes some.
+        let disk = ResourceType::TempDisk;
+        let extra_bytes =
+            self.new.resources.limit(disk).unwrap_or_default().saturating_sub(disk.default_limit().unwrap_or_default());
+        crate::limits::check_disk_room(sql, &self.app, extra_bytes).await
     }
 
     /// Returns the hosts to try, the best one first.

@@ -10,7 +10,7 @@
 //!     └─► formations ◄──────────────────────────────┘
 //!                   │
 //!                   ▼
-//! auth, audit, quota, platform_guard, history, app_data, hosts ─► state ─► config, events
+//! auth, audit, quota, limits, platform_guard, history, app_data, hosts ─► state ─► config, events
 //! ```
 //!
 //! # Who may do what
@@ -35,8 +35,8 @@
 //! # What belongs to an app
 //!
 //! Releases never change, but attached resources and volume mounts belong to the app. The controller lays them over a release when
-//! it hands the release out ([`app_data`]), so old clients and rollbacks cannot lose them. The numbered history refers to releases
-//! by id.
+//! it hands the release out ([`app_data`]), so old clients and rollbacks cannot lose them. It replaces rotated passwords there too.
+//! The numbered history refers to releases by id.
 //!
 //! The scheduler gives each job a number. A volume belongs to an app, a process type, a path and such a number; number 0 marks a
 //! detached volume. The worker stops an old job with a volume before it starts the new one. For a one-off job, the scheduler ranks
@@ -67,6 +67,7 @@ pub mod go_stacks;
 pub mod history;
 pub mod hosts;
 pub mod jobs;
+pub mod limits;
 pub mod managed_certificates;
 mod mode;
 pub mod network;
@@ -78,6 +79,7 @@ pub mod resources;
 pub mod routes;
 pub mod schedule_times;
 pub mod scheduler;
+pub mod sharing;
 mod state;
 pub mod validation;
 pub mod volumes;

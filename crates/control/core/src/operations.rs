@@ -9,7 +9,7 @@ use sqlx::PgConnection;
 /// Fails while an operation relies on an app or a resource staying as it is. The caller holds the app's lock.
 ///
 /// An irreversible operation has already made its change. It only waits for the app then, which its owner may have to repair.
-pub(crate) async fn check_not_held(sql: &mut PgConnection, object_id: &str) -> Result<()> {
+pub async fn check_not_held(sql: &mut PgConnection, object_id: &str) -> Result<()> {
     match flynn_operations::holder_of(sql, parse_uuid(object_id)?).await? {
         Some(holder) if holder.can_cancel || holder.state == OperationState::Undoing => Err(busy(&holder)),
         _ => Ok(()),

@@ -10,9 +10,10 @@ mod rules;
 mod services;
 
 pub use access::{TOOL_APPS, as_tool};
-pub use create::{ReleaseOptions, create, renew_stopped_as};
+pub use create::{ReleaseOptions, create, renew_stopped_as, store_copy};
 pub(crate) use current::make_current;
 pub use current::{of_app, set_current};
 pub use delete::{delete, supersede};
 pub(crate) use privileges::Granted;
 pub(crate) use rules::check_job;
+pub use services::MAX_SERVICE_LIST_BYTES;

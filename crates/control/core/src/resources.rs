@@ -11,5 +11,4 @@ pub use providers::{
     create_provider, engine_of, id_query, is_in_our_server, provider_client, provider_error, provider_url,
 };
 pub use provision::{NewResource, check_owners, check_quota, config_of};
-pub(crate) use records::emit;
-pub use records::{attach, detach, record, record_copy, replace, set_attachments};
+pub use records::{attach, detach, emit, record, record_copy, replace, set_attachments};

@@ -8,12 +8,13 @@ mod lookup;
 mod own;
 mod ownership;
 mod policy;
+pub mod reserved;
 mod rules;
 pub(crate) mod undelete;
 
 pub use certificate::check_certificate;
 pub use changes::{RouteUpdate, delete, insert, update};
 pub(crate) use default::{add_default, create_default, default_domain};
-pub use lookup::{event, find, parent_ref, parse_kind, with_presented_certificate};
+pub use lookup::{address, event, find, parent_ref, parse_kind, with_presented_certificate};
 pub use own::cluster_pin;
 pub use policy::{replace_policy, set_policy};

@@ -1,6 +1,7 @@
 //! The state that all requests share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use flynn_background::Wakeup;
 use flynn_discoverd_client::Client as Discoverd;
@@ -26,6 +27,8 @@ pub struct Inner {
     pub mode: Mode,
     pub refusals: RefusalLimiter,
     pub repeats: RepeatFilter,
+    /// The size of the list of services in discovery, as of this controller's last look.
+    pub service_list_bytes: AtomicUsize,
     pub wakeups: Wakeups,
     pub task_results: flynn_background::Results,
     pub shutdown: CancellationToken,
@@ -69,6 +72,7 @@ impl ApiState {
             mode,
             refusals: Default::default(),
             repeats: Default::default(),
+            service_list_bytes: AtomicUsize::default(),
             wakeups: Wakeups::default(),
             task_results: Default::default(),
             shutdown,

@@ -16,7 +16,7 @@ use flynn_core::audit::{self, Recording};
 use flynn_core::auth::{self, Caller, IssuedToken, PathParameters, Permission, Rights};
 use flynn_store as store;
 use flynn_store::{Error, Result, forbidden};
-use flynn_types::access::{AUTHOR_HEADER, SECRETS_HEADER};
+use flynn_types::access::AUTHOR_HEADER;
 use flynn_types::error::ApiError;
 
 use crate::openapi::Operation;
@@ -85,6 +85,7 @@ async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Requ
         return Err(forbidden("this credential is not allowed to perform this operation on the controller"));
     }
     let Path(parameters) = request.extract_parts::<Path<PathParameters>>().await.map_err(|_| Error::NotFound)?;
+    name_target(operation, &parameters);
     let app = match operation.permission.check(api, &caller, &parameters).await {
         Err(Error::NotFound) if caller.is_admin() && go_client::is_sender(request.headers()) => {
             return go_client::placeholder(operation, &parameters).ok_or(Error::NotFound);
@@ -98,11 +99,11 @@ async fn handle(api: &ApiState, operation: Option<&Operation>, mut request: Requ
     if let Some(app) = app {
         request.extensions_mut().insert(app);
     }
-    let wants_secrets = request.headers().get(SECRETS_HEADER).is_none_or(|choice| choice != "hidden");
+    let selection = disclosure::Selection::of(request.headers());
     let response =
         if api.config.audit { request_log::log_request(&caller, request, next).await } else { next.run(request).await };
 
-    let response = disclosure::review(api, &caller, operation, wants_secrets, response).await?;
+    let response = disclosure::review(api, &caller, operation, &selection, response).await?;
     Ok(if caller.is_revocable() { revocation::guard_stream(&revocation, response) } else { response })
 }
 
@@ -135,6 +136,15 @@ fn begin_entry(caller: &Caller, operation: &Operation, headers: &HeaderMap) {
         draft.entry.token.clone_from(&caller.credential);
         draft.entry.description = operation.title().to_owned();
     });
+}
+
+/// Adds the objects in the path to the endpoint's title, as in `Stop a job: 7f3a`. The entry has the app anyway.
+fn name_target(operation: &Operation, parameters: &PathParameters) {
+    let names = operation.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let values: Vec<_> = names.filter(|name| *name != "app").filter_map(|name| parameters.get(name).cloned()).collect();
+    if !values.is_empty() {
+        audit::describe(format!("{}: {:.300}", operation.title(), values.join(" ")));
+    }
 }
 
 /// Returns the time limit for the response, or for the start of a stream.

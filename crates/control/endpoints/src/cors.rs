@@ -17,7 +17,10 @@ const EXPOSED: HeaderValue = HeaderValue::from_static("ETag,Content-Disposition"
 
 pub(crate) async fn cors(State(api): State<ApiState>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
-    let allowed = origin.filter(|origin| is_allowed(api.config.cors_origins.as_deref(), origin));
+    let allowed = origin.filter(|origin| match &api.config.cors_origins {
+        Some(patterns) => is_allowed(patterns, origin),
+        None => api.config.inherits_access,
+    });
     let Some(origin) = allowed else { return next.run(request).await };
     let mut response =
         if request.method() == Method::OPTIONS { StatusCode::OK.into_response() } else { next.run(request).await };
@@ -35,8 +38,7 @@ fn allow(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.append(header::VARY, HeaderValue::from_static("Origin"));
 }
 
-fn is_allowed(origins: Option<&[String]>, origin: &HeaderValue) -> bool {
-    let Some(patterns) = origins else { return true };
+fn is_allowed(patterns: &[String], origin: &HeaderValue) -> bool {
     origin.to_str().is_ok_and(|origin| patterns.iter().any(|pattern| glob(pattern.as_bytes(), origin.as_bytes())))
 }
 
@@ -66,8 +68,7 @@ mod tests {
             ("http://local1", true),
             ("http://local", false),
         ] {
-            assert_eq!(is_allowed(Some(&patterns), &HeaderValue::from_static(origin)), allowed, "{origin}");
-            assert!(is_allowed(None, &HeaderValue::from_static(origin)));
+            assert_eq!(is_allowed(&patterns, &HeaderValue::from_static(origin)), allowed, "{origin}");
         }
     }
 }

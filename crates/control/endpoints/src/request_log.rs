@@ -16,8 +16,6 @@ use tracing::info;
 /// Longest JSON body in bytes.
 const MAX_BODY: usize = 1_000_000;
 const REDACTED: &str = "[redacted]";
-/// The value of an environment variable is redacted if its name contains one of these.
-const SECRET_VARIABLES: [&str; 5] = ["key", "token", "pass", "secret", "url"];
 
 /// Handles the request and logs it.
 pub(crate) async fn log_request(caller: &Caller, request: Request, next: Next) -> Response {
@@ -71,21 +69,17 @@ fn redact(value: &mut Value, extra_fields: &[&str]) {
                     Value::Null => {}
                     value if extra_fields.contains(&name.as_str()) => *value = REDACTED.into(),
                     Value::String(_) if name == "key" || name.ends_with("_key") => *value = REDACTED.into(),
-                    Value::Object(variables) if name == "env" => redact_env(variables),
+                    // The hashes of a route's passwords.
+                    Value::Array(_) if name == "users" => *value = REDACTED.into(),
+                    // No name shows whether a variable is secret.
+                    Value::Object(variables) if name == "env" => {
+                        variables.values_mut().for_each(|value| *value = REDACTED.into());
+                    }
                     value => redact(value, extra_fields),
                 }
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
-fn redact_env(variables: &mut serde_json::Map<String, Value>) {
-    for (name, value) in variables {
-        let name = name.to_ascii_lowercase();
-        if SECRET_VARIABLES.iter().any(|part| name.contains(part)) {
-            *value = REDACTED.into();
-        }
     }
 }
 
@@ -97,7 +91,7 @@ mod tests {
 
     #[test]
     fn secrets_are_redacted() {
-        let env = json!({ "PORT": "80", "DATABASE_URL": "SECRET", "Api_Token": "SECRET", "PASSWORD": "SECRET" });
+        let env = json!({ "DATABASE_URL": "SECRET", "MYSQL_PWD": "SECRET", "SENTRY_DSN": "SECRET" });
         let release = json!({ "env": env, "processes": { "web": { "env": env, "args": ["a"] } } });
         let route = json!({ "tls_key": "SECRET", "certificate": { "cert": "C", "key": "SECRET" }, "domain": "a.org" });
         let sink = json!({ "kind": "syslog", "config": { "url": "SECRET" } });

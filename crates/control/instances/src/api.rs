@@ -1,5 +1,6 @@
 //! The endpoints for the data of a database, and for a lost instance.
 
+mod read_only;
 mod usage;
 
 use axum::body::Body;
@@ -15,7 +16,7 @@ use flynn_types::engine::{InstanceName, ResourceOptions};
 use futures_util::TryStreamExt as _;
 
 use crate::give_up::give_up;
-use crate::tenant;
+use crate::{rotation, tenant};
 
 pub fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -45,6 +46,25 @@ pub fn endpoints() -> Endpoints {
             "Replace a shared database server whose data is lost by an empty one",
             give_up_instance,
         )
+        .get(
+            "/apps/{app}/resources/{id}/read-only",
+            Permission::App(Action::Read),
+            "The variables of a database's read-only user",
+            read_only::read,
+        )
+        .put(
+            "/apps/{app}/resources/{id}/read-only",
+            Permission::App(Action::Deploy),
+            "Create a user that can only read a database",
+            read_only::create,
+        )
+        .delete(
+            "/apps/{app}/resources/{id}/read-only",
+            Permission::App(Action::Deploy),
+            "Remove the read-only user of a database",
+            read_only::delete,
+        )
+        .merge(rotation::endpoints())
 }
 
 async fn give_up_instance(State(api): State<ApiState>, Path(name): Path<String>) -> Result<()> {

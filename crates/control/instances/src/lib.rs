@@ -12,6 +12,8 @@
 //! One background task publishes a directory in discoverd. Hosts build their firewalls from it, and find the instances by it while
 //! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup.
 //!
+//! A rotation gives a tenant a new password while its apps run; the module `rotation` has the steps.
+//!
 //! An operator can give up a shared instance whose data is lost. The instance then starts again without data, and its former
 //! tenants are *lost*: backups leave them out and keep their copies, from which their apps restore new resources.
 //!
@@ -25,10 +27,12 @@ mod api;
 mod cluster;
 mod give_up;
 pub mod load;
+mod logins;
 mod order;
 mod provision;
 mod readable;
 mod room;
+mod rotation;
 mod server;
 mod system_app;
 pub mod tenant;
@@ -39,6 +43,7 @@ pub use api::endpoints;
 pub use cluster::{LOCK_CLASS, is_bootstrapped, request_error};
 pub use order::Order;
 pub use provision::{add_providers, provision};
+pub use rotation::kind as rotation;
 pub use server::{primary, release_of};
 pub use upkeep::tasks;
 pub use watched::Watched;

@@ -65,6 +65,11 @@ impl Order {
         Ok(Some(Self { engine, options, original, is_url_taken }))
     }
 
+    /// Returns the resource whose data the new one starts with.
+    pub(crate) fn original(&self) -> Option<&Resource> {
+        self.original.as_ref()
+    }
+
     /// Returns 0 for a tenant of a shared instance.
     pub fn memory_bytes(&self) -> i64 {
         let is_dedicated = self.options.dedicated || !self.engine.can_share;

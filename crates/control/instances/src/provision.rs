@@ -31,6 +31,17 @@ pub async fn provision(
     let owners = resources::check_owners(&mut change, caller, &request.apps, name).await?;
     request.apps = owners.iter().map(|owner| owner.app.id.clone()).collect();
     let order = Order::of(change.sql(), caller, &provider, &request, &owners).await?;
+    if let Some(original) = order.as_ref().and_then(Order::original) {
+        let owner = store::access::of_resource(change.sql(), store::parse_uuid(&original.id)?).await?.pop();
+        let source = owner.map(|owner| format!(" of {}", owner.app.name)).unwrap_or_default();
+        let targets: Vec<_> = owners.iter().map(|owner| owner.app.name.as_str()).collect();
+        audit::describe(format!(
+            "Copy the {} resource {}{source} to {}",
+            provider.name,
+            original.id,
+            targets.join(", ")
+        ));
+    }
     let memory_bytes = order.as_ref().map_or(0, Order::memory_bytes);
     resources::check_quota(&mut change, caller, owners.first().map(|owner| &owner.app), memory_bytes).await?;
     drop(change);

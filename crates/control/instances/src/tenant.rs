@@ -15,6 +15,7 @@ use flynn_types::controller::Resource;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{Engine, InstanceName, PLATFORM_SERVER, ResourceOptions, TenantId};
 use flynn_types::error::ApiError;
+use flynn_types::rotation::DatabaseLogin;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _};
 use sqlx::PgConnection;
@@ -38,7 +39,25 @@ pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) ->
 
     let own = resource.env.get(instance.map_or("PGPASSWORD", |name| name.engine.password_variable));
     let password = own.filter(|_| is_usable).cloned().unwrap_or_else(random_name);
-    client(api, resource).await?.ensure(&password).await.map_err(request_error)
+    let tenant = client(api, resource).await?;
+    tenant.ensure(&password).await.map_err(request_error)?;
+    set_further_users(api, &tenant, resource, is_usable).await
+}
+
+/// Creates or removes the users that a tenant has beside its owner.
+async fn set_further_users(api: &ApiState, tenant: &TenantClient, resource: &Resource, are_usable: bool) -> Result<()> {
+    let credentials = store::credentials::get(&mut *api.sql().await?, &resource.id).await?;
+    for (login, password) in
+        [(DatabaseLogin::Interim, credentials.interim), (DatabaseLogin::ReadOnly, credentials.read_only)]
+    {
+        let changed = match (password.is_empty(), are_usable) {
+            (true, _) => continue,
+            (false, true) => tenant.ensure_login(login, &password).await,
+            (false, false) => tenant.remove_login(login).await,
+        };
+        changed.map_err(request_error)?;
+    }
+    Ok(())
 }
 
 /// A tenant is removed this long after the controller that was creating it has died.
@@ -260,6 +279,7 @@ pub async fn restore(
     tenant.ensure(&interim).await.map_err(request_error)?;
     fill(api, id.instance, &tenant, &interim, dump.boxed(), &DatabaseLimits::default()).await?;
     tenant.ensure(password).await.map_err(request_error)?;
+    set_further_users(api, &tenant, resource, true).await?;
     store::instance::mark_refilled(&mut *api.sql().await?, &resource.id).await?;
 
     api.wakeups.instances.wake();

@@ -1,5 +1,6 @@
 //! Publishes which apps may reach an instance, removes abandoned tenants, and loads the dumps of a restored backup.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_background::{Lock, Outcome, Task};
@@ -7,11 +8,14 @@ use flynn_core::ApiState;
 use flynn_database::saved_dumps;
 use flynn_store as store;
 use flynn_store::Result;
-use flynn_types::engine::{DATABASES, Directory, ResourceOptions, TenantId};
+use flynn_types::engine::{DATABASES, ResourceOptions, TenantId};
 use flynn_types::error::ApiError;
+use flynn_types::rotation::{DirectoryWithPasswords, password_hash};
+use sqlx::{Connection as _, PgConnection};
 use tracing::info;
 
 use crate::cluster::{self, discoverd, request_error};
+use crate::logins::Database;
 use crate::{server, tenant};
 
 /// Finds the work that another controller has left.
@@ -31,15 +35,36 @@ pub fn tasks(api: &ApiState) -> Vec<Task> {
 
 async fn publish(api: ApiState) -> Result<Outcome> {
     // Read first, so that the write fails if another controller has published a later state meanwhile.
-    let document = discoverd(&api)?.document::<Directory>(DATABASES);
+    let document = discoverd(&api)?.document::<DirectoryWithPasswords>(DATABASES);
     let stored = document.read().await.map_err(|err| ApiError::unavailable(err.to_string()))?;
     let (index, old) = stored.map(|revision| (revision.index, revision.value)).unwrap_or_default();
 
-    let new = store::instance::directory(&mut *api.sql().await?).await?;
+    let mut sql = api.sql().await?;
+    let directory = store::instance::directory(&mut sql).await?;
+    let new = DirectoryWithPasswords { directory, password_hashes: password_hashes(&mut sql).await? };
+    drop(sql);
+
     if new != old {
         document.compare_and_set(index, new).await.map_err(|err| ApiError::unavailable(err.to_string()))?;
     }
     Ok(Outcome::Done)
+}
+
+/// Returns the hashes of the passwords that each rotated Redis accepts, oldest first.
+async fn password_hashes(sql: &mut PgConnection) -> Result<BTreeMap<String, Vec<String>>> {
+    let mut hashes = BTreeMap::new();
+    for id in store::credentials::of_redis(sql).await? {
+        // The two queries for one database could otherwise miss the password that a rotation moves between them.
+        let mut transaction = sql.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await?;
+        let database = Database::find(&mut transaction, &id.to_string()).await?;
+        let Some(tenant) = TenantId::parse(&database.resource.external_id) else { continue };
+
+        let credentials = &database.credentials;
+        let accepted =
+            credentials.overlapping.iter().map(String::as_str).chain([database.password(), &credentials.next]);
+        hashes.insert(tenant.instance.to_string(), accepted.filter(|it| !it.is_empty()).map(password_hash).collect());
+    }
+    Ok(hashes)
 }
 
 async fn finish_work(api: ApiState) -> Result<Outcome> {

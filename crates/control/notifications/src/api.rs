@@ -11,6 +11,7 @@ use flynn_types::access::{Action, HIDDEN, Role};
 use flynn_types::notification::{
     Channel, ChannelKind, NewChannel, Notification, NotificationSettings, Occasion, Problem, Topic,
 };
+use flynn_types::team::TeamLimit;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -105,6 +106,10 @@ async fn delete(State(api): State<ApiState>, caller: Caller, Path(id): Path<Stri
 
 async fn test(State(api): State<ApiState>, caller: Caller, Path(id): Path<String>) -> Result<()> {
     let channel = find(&mut *api.sql().await?, &caller, &id).await?;
+    if caller.is_bound_by_teams() {
+        count_test_message(&mut *api.sql().await?, &channel.team).await?;
+    }
+
     let settings = queries::settings(&mut *api.sql().await?).await?;
     let detail = format!("{} has sent this message to try the channel.", caller.name);
     let problem = Problem { title: "Notifications work".to_owned(), detail, ..Problem::default() };
@@ -118,6 +123,17 @@ async fn test(State(api): State<ApiState>, caller: Caller, Path(id): Path<String
     let sent = delivery::send(&api, &settings, &channel, &notification).await;
     queries::record_attempt(&mut *api.sql().await?, &id, &sent.clone().err().unwrap_or_default()).await?;
     sent.map_err(|reason| invalid("", reason))
+}
+
+/// A team chooses its channels' addresses, so it could otherwise flood anybody through the operator's mail server.
+async fn count_test_message(sql: &mut PgConnection, team: &str) -> Result<()> {
+    let limit = TeamLimit::TestMessages;
+    let Some(value) = flynn_store::limit::of_team(sql, team).await?.get(limit) else { return Ok(()) };
+    if flynn_store::rate_limit::admit(sql, &flynn_store::limit::test_messages_of(team), value).await? {
+        Ok(())
+    } else {
+        Err(flynn_core::limits::exceeded(team, limit, value, value.saturating_add(1)))
+    }
 }
 
 fn without_password(mut settings: NotificationSettings) -> Json<NotificationSettings> {

@@ -26,5 +26,6 @@ mod queries;
 mod webhook;
 
 pub use api::endpoints;
+pub use delivery::{has_mail_server, send_mail};
 pub use notifier::tasks;
 pub use problems::cluster_report;

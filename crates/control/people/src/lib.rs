@@ -7,13 +7,14 @@
 //! below `/api`, where a cookie stands for the token once the request's origin has been checked (`login/api_gateway.rs`).
 //!
 //! **Invariant:** the API takes a cookie only at the dashboard's site, and only from that site's own pages.
-//! **Invariant:** tokens and invitations are stored only as hashes.
+//! **Invariant:** tokens, invitations and recovery codes are stored only as hashes.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod email;
 mod login;
+mod mail;
 mod upkeep;
 
 pub use api::endpoints;

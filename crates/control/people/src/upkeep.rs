@@ -36,6 +36,7 @@ async fn delete_expired(api: ApiState) -> Result<Outcome> {
     let delete = sqlx::query(
         "WITH old_tokens AS (DELETE FROM tokens WHERE expires_at < now() - interval '7 days'),
            old_invitations AS (DELETE FROM invitations WHERE expires_at < now()),
+           old_counts AS (DELETE FROM rate_limits WHERE started_at < now() - interval '1 hour'),
            old_failures AS (DELETE FROM login_failures WHERE last_at < now() - interval '1 day')
          DELETE FROM audit_log WHERE created_at < now() - least($1, 100000) * interval '1 day'",
     );

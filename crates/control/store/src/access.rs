@@ -76,6 +76,22 @@ pub async fn of_domain(sql: &mut PgConnection, domain: &str) -> Result<Vec<Owned
     Ok(all(&rows.bind(domain).fetch_all(sql).await?, owned)?)
 }
 
+/// Returns the apps that would lose requests to a new route for this path. Those for `/` are the owners of the domain.
+pub async fn of_path(sql: &mut PgConnection, domain: &str, path: &str) -> Result<Vec<OwnedApp>> {
+    let rows = sqlx::query(
+        "SELECT a.* FROM http_routes r JOIN apps a ON r.parent_ref = 'controller/apps/' || a.app_id
+         WHERE r.deleted_at IS NULL AND lower(rtrim(r.domain, '.')) = lower(rtrim($1, '.'))
+           AND r.path <> '/' AND starts_with(lower($2), lower(r.path))",
+    );
+    Ok(all(&rows.bind(domain).bind(path).fetch_all(sql).await?, owned)?)
+}
+
+/// Returns those of the apps that are not deleted.
+pub async fn get_all(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<Vec<OwnedApp>> {
+    let rows = sqlx::query("SELECT * FROM apps WHERE app_id = ANY($1) AND deleted_at IS NULL").bind(ids);
+    Ok(all(&rows.fetch_all(sql).await?, owned)?)
+}
+
 /// Returns the apps that declare a service in a release. Until one does, a route to the service reserves it.
 pub async fn of_service(sql: &mut PgConnection, service: &str) -> Result<Vec<OwnedApp>> {
     let rows = sqlx::query(

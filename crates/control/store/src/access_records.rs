@@ -1,5 +1,5 @@
-//! Copies teams, people, roles, tokens, the audit log, connected repositories and notification channels from the controller
-//! of a backup to that of a running cluster.
+//! Copies teams, people, roles, tokens, reserved domains, the audit log, connected repositories, SSH host keys and notification
+//! channels from the controller of a backup to that of a running cluster.
 //!
 //! Rows name their apps and teams. The restore job puts in the names that these have in the running cluster, and leaves out the
 //! apps that it has not restored. A row never replaces an existing one, and never comes back after it was removed.
@@ -23,7 +23,7 @@ struct Table {
     import: &'static str,
 }
 
-const TABLES: [Table; 8] = [
+const TABLES: [Table; 10] = [
     Table {
         name: "repositories",
         export: "SELECT r.*, a.name AS app FROM repositories r JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL",
@@ -48,8 +48,23 @@ const TABLES: [Table; 8] = [
         name: "teams",
         export: "TABLE teams",
         // Every cluster has the default team.
-        import: "(name, id, quota) SELECT name, id, quota FROM saved
-            ON CONFLICT (name) DO UPDATE SET quota = excluded.quota WHERE teams.id <> excluded.id AND teams.quota = '{}'",
+        import: "(name, id, quota, limits, login_rule) SELECT name, id, quota, limits, login_rule FROM saved
+            ON CONFLICT (name) DO UPDATE SET quota = excluded.quota, limits = excluded.limits, login_rule = excluded.login_rule
+            WHERE teams.id <> excluded.id AND (teams.quota, teams.limits, teams.login_rule) = ('{}', '{}', 'any')",
+    },
+    Table {
+        name: "team_domains",
+        export: "TABLE team_domains",
+        import: "SELECT id, domain, team FROM saved ON CONFLICT DO NOTHING",
+    },
+    Table {
+        name: "host_keys",
+        export: "SELECT k.*, a.name AS app FROM host_keys k JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL",
+        import: "(id, app_id, host, algorithm, public) SELECT id, a.app_id, host, algorithm, public FROM saved
+            JOIN apps a ON a.name = source->>'app' AND a.deleted_at IS NULL
+            WHERE (a.app_id, host) NOT IN (SELECT app_id, host FROM host_keys)
+            ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id
+            WHERE host_keys.app_id IN (SELECT app_id FROM apps WHERE deleted_at IS NOT NULL)",
     },
     Table {
         name: "users",
@@ -67,9 +82,10 @@ const TABLES: [Table; 8] = [
     Table {
         name: "tokens",
         export: "SELECT *, ARRAY(SELECT name FROM apps WHERE app_id = ANY(app_ids) AND deleted_at IS NULL) AS apps
-            FROM tokens WHERE kind = 'api'",
-        import: "(id, hash, kind, email, name, app_ids, actions, data, expires_at, last_used_at, created_at)
-            SELECT id, hash, 'api', email, name, ids, actions, 'null', expires_at, last_used_at, created_at FROM saved,
+            FROM tokens WHERE kind IN ('api', 'team')",
+        import: "(id, hash, kind, email, team, is_from_sso, name, app_ids, actions, data, expires_at, last_used_at, created_at)
+            SELECT id, hash, CASE WHEN saved.team IS NULL THEN 'api' ELSE 'team' END, email, saved.team, is_from_sso, name, ids,
+              actions, coalesce(data, 'null'), expires_at, last_used_at, created_at FROM saved,
               LATERAL (SELECT array_agg(app_id) AS ids FROM apps a WHERE source->'apps' ? a.name AND deleted_at IS NULL) found
             WHERE (app_ids IS NULL OR ids IS NOT NULL) AND (email IS NULL OR email IN (SELECT email FROM users))
             ON CONFLICT DO NOTHING",

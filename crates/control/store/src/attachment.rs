@@ -5,6 +5,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
 use crate::columns::{Columns as _, all};
+use crate::credentials::{Credentials, credentials};
 use crate::error::Result;
 use crate::id::{self, AppUuid};
 use crate::resource;
@@ -21,6 +22,7 @@ pub struct StoredAttachment {
     pub app_id: String,
     pub attachment: ResourceAttachment,
     pub link: Link,
+    pub credentials: Credentials,
 }
 
 fn stored(row: &PgRow) -> sqlx::Result<StoredAttachment> {
@@ -36,16 +38,17 @@ fn stored(row: &PgRow) -> sqlx::Result<StoredAttachment> {
         name: row.try_get("name")?,
         is_main: is_main.unwrap_or(false),
     };
-    Ok(StoredAttachment { app_id: row.id("app_id")?, attachment, link })
+    Ok(StoredAttachment { app_id: row.id("app_id")?, attachment, link, credentials: credentials(row)? })
 }
 
 /// Returns all present and former attachments, oldest first.
 pub async fn of_apps(sql: &mut PgConnection, apps: &[AppUuid]) -> Result<Vec<StoredAttachment>> {
     let rows = sqlx::query(
-        "SELECT r.*, l.app_id, l.name, l.is_main, p.name AS provider_name,
+        "SELECT r.*, l.app_id, l.name, l.is_main, p.name AS provider_name, c.database_passwords,
            num_nonnulls(l.deleted_at, r.deleted_at) > 0 AS is_detached,
            ARRAY(SELECT app_id FROM app_resources a WHERE a.resource_id = r.resource_id AND a.deleted_at IS NULL) AS app_ids
          FROM app_resources l JOIN resources r USING (resource_id) JOIN providers p USING (provider_id)
+           LEFT JOIN resource_credentials c USING (resource_id)
          WHERE l.app_id = ANY($1) ORDER BY l.created_at, r.resource_id",
     );
     Ok(all(&rows.bind(apps).fetch_all(sql).await?, stored)?)

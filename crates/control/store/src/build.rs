@@ -1,6 +1,7 @@
 //! `builds` and `build_output`.
 
 use flynn_types::source::{Build, BuildProgress, LOST_BUILD_ERROR, Source, SourceKind};
+use flynn_types::team::TeamLimit;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
@@ -14,12 +15,19 @@ use crate::id::AppUuid;
 const MAX_BUILDS: i64 = 20;
 const MAX_OUTPUT_BYTES: i64 = 2 << 20;
 
-/// Selects the oldest queued build of an app that has no other build ahead of it.
+/// Selects the next queued build: of an app that has no other build ahead of it, and of the team with the fewest running ones.
+///
+/// `$1` is the default limit of a team. With `$2`, a team gets only its first place.
 macro_rules! next_build {
     () => {
-        "SELECT id FROM builds b WHERE ended_at IS NULL AND state = 'queued' AND NOT EXISTS (SELECT FROM builds
-           WHERE app_id = b.app_id AND ended_at IS NULL AND (state = 'running' OR created_at < b.created_at))
-         ORDER BY created_at LIMIT 1"
+        "SELECT b.id FROM builds b JOIN apps a USING (app_id) LEFT JOIN teams t ON t.name = a.team,
+           LATERAL (SELECT count(*) AS places FROM builds JOIN apps USING (app_id)
+             WHERE team = a.team AND ended_at IS NULL AND state = 'running' AND source->>'kind' <> 'push') taken
+         WHERE b.ended_at IS NULL AND b.state = 'queued' AND NOT EXISTS (SELECT FROM builds
+             WHERE app_id = b.app_id AND ended_at IS NULL AND (state = 'running' OR created_at < b.created_at))
+           AND coalesce(places < CASE WHEN t.limits ? 'builds' THEN (t.limits->>'builds')::bigint ELSE $1 END, true)
+           AND (places = 0 OR NOT $2)
+         ORDER BY places, b.created_at LIMIT 1"
     };
 }
 
@@ -62,14 +70,18 @@ pub async fn insert(sql: &mut PgConnection, app_id: AppUuid, source: &Source, au
     Ok(build(&insert.bind(app_id).bind(Json(source)).bind(state).bind(author).bind(MAX_BUILDS).fetch_one(sql).await?)?)
 }
 
-/// Marks the next build as running.
-pub async fn claim(sql: &mut PgConnection) -> Result<Option<Build>> {
-    let update = concat!(
+/// Marks the next build as running. A reserved place is only for a team without a running build. Call this in a transaction.
+pub async fn claim(sql: &mut PgConnection, is_reserved: bool) -> Result<Option<Build>> {
+    // Two receivers must not both take a team's last place.
+    sqlx::query("SELECT pg_advisory_xact_lock(hashtext('flynn'), hashtext('builds'))").execute(&mut *sql).await?;
+
+    let update = sqlx::query(concat!(
         "UPDATE builds SET state = 'running', seen_at = now() WHERE id = (",
         next_build!(),
-        " FOR UPDATE SKIP LOCKED) RETURNING *"
-    );
-    Ok(sqlx::query(update).fetch_optional(sql).await?.as_ref().map(build).transpose()?)
+        " FOR UPDATE OF b SKIP LOCKED) RETURNING *"
+    ));
+    let row = update.bind(TeamLimit::Builds.default_value()).bind(is_reserved).fetch_optional(sql).await?;
+    Ok(row.as_ref().map(build).transpose()?)
 }
 
 /// Fails the builds whose receivers have gone silent. Returns whether a build can start.
@@ -77,13 +89,14 @@ pub async fn claim(sql: &mut PgConnection) -> Result<Option<Build>> {
 /// A lost build ends with its last report, so that it does not count as newer than the push that has repeated it.
 pub async fn review(sql: &mut PgConnection) -> Result<bool> {
     let query = concat!(
-        "WITH lost AS (UPDATE builds SET state = 'failed', ended_at = seen_at, error = $1
+        "WITH lost AS (UPDATE builds SET state = 'failed', ended_at = seen_at, error = $3
            WHERE ended_at IS NULL AND state = 'running' AND seen_at < now() - interval '1 minute')
          SELECT EXISTS (",
         next_build!(),
         ")"
     );
-    Ok(sqlx::query_scalar(query).bind(LOST_BUILD_ERROR).fetch_one(sql).await?)
+    let query = sqlx::query_scalar(query).bind(TeamLimit::Builds.default_value()).bind(false);
+    Ok(query.bind(LOST_BUILD_ERROR).fetch_one(sql).await?)
 }
 
 /// A queued build ends at once. The receiver of a running one learns of this with its next report.

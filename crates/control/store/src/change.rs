@@ -16,7 +16,7 @@ use crate::id::AppUuid;
 /// Adds the request's entry to its first transaction.
 pub(crate) async fn write_with_change(sql: &mut PgConnection) -> Result<()> {
     match with(|draft| std::mem::take(&mut draft.is_due).then(|| draft.clone())) {
-        Some(draft) => audit::insert(sql, &draft.entry, draft.app_id.map(AppUuid)).await,
+        Some(draft) => audit::write(sql, &draft).await,
         None => Ok(()),
     }
 }

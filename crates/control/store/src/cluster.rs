@@ -84,3 +84,8 @@ fn migration(row: &PgRow) -> sqlx::Result<DomainMigration> {
 pub async fn predates_confined_fetches(sql: &mut PgConnection) -> Result<bool> {
     Ok(sqlx::query_scalar("SELECT EXISTS (TABLE unconfined_fetches)").fetch_one(sql).await?)
 }
+
+/// Whether the cluster had apps while CORS was open and the addresses of single sign-on were trusted by default.
+pub async fn inherits_access(sql: &mut PgConnection) -> sqlx::Result<bool> {
+    sqlx::query_scalar("SELECT EXISTS (TABLE inherited_access)").fetch_one(sql).await
+}

@@ -140,8 +140,8 @@ pub async fn hide_app(sql: &mut PgConnection, id: AppUuid) -> Result<()> {
 
 pub async fn show_app(sql: &mut PgConnection, app: &App) -> Result<()> {
     let update = sqlx::query(
-        "UPDATE apps SET deleted_at = NULL, updated_at = now(), name = $2, meta = $3, release_id = nullif($4, '')::uuid,
-             team = coalesce(team, 'default') WHERE app_id = $1",
+        "UPDATE apps SET deleted_at = NULL, updated_at = now(), name = $2, meta = $3, release_id = nullif($4, '')::uuid
+         WHERE app_id = $1",
     );
     update.bind(app.uuid()?).bind(&app.name).bind(Json(&app.meta)).bind(&app.release_id).execute(sql).await?;
     Ok(())

@@ -18,6 +18,8 @@ tokio::task_local! {
 pub struct Draft {
     pub entry: AuditEntry,
     pub app_id: Option<Uuid>,
+    /// The further apps that the request touches. Each gets a copy of the entry.
+    pub other_apps: Vec<ConcernedApp>,
     /// The request changes something, and its entry is not written yet.
     pub is_due: bool,
     /// A component acts on its own, which makes no entries but refusals.
@@ -27,6 +29,14 @@ pub struct Draft {
     pub may_reveal: Option<bool>,
     /// The handler vouches that the response has no secret that the caller did not send.
     pub is_harmless: bool,
+}
+
+/// An app that moves is concerned twice, once in each team.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ConcernedApp {
+    pub id: Uuid,
+    pub name: String,
+    pub team: String,
 }
 
 /// Runs `work` with a draft of its own. Returns its output, and what has become of the draft.

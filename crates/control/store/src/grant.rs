@@ -9,23 +9,8 @@ use sqlx::{PgConnection, Row as _};
 use crate::columns::{Columns as _, all};
 use crate::error::Result;
 use crate::id::AppUuid;
-
-/// The team or the app for which a role holds.
-#[derive(Clone, Debug)]
-pub enum Target {
-    Team(String),
-    App(AppUuid),
-}
-
-impl Target {
-    /// Returns the values of `team` and `app_id`.
-    pub(crate) fn columns(&self) -> (Option<&str>, Option<AppUuid>) {
-        match self {
-            Self::Team(name) => (Some(name), None),
-            Self::App(id) => (None, Some(*id)),
-        }
-    }
-}
+use crate::invitation;
+pub use crate::invitation::Target;
 
 macro_rules! select {
     ($condition:literal) => {
@@ -68,7 +53,8 @@ pub async fn set(sql: &mut PgConnection, email: &str, target: &Target, role: Opt
         insert.bind(email).bind(team).bind(app_id).bind(role.as_str()).execute(&mut *sql).await?;
     }
     if role < previous {
-        delete_invitations_involving(sql, email).await?;
+        invitation::delete_unbacked(sql, email).await?;
+        invitation::delete_for_person(sql, email, target).await?;
     }
     Ok(previous)
 }
@@ -77,31 +63,33 @@ pub async fn set(sql: &mut PgConnection, email: &str, target: &Target, role: Opt
 pub async fn delete_in_apps_of(sql: &mut PgConnection, email: &str, team: &str) -> Result<()> {
     let delete =
         sqlx::query("DELETE FROM grants WHERE email = $1 AND app_id IN (SELECT app_id FROM apps WHERE team = $2)");
-    delete.bind(email).bind(team).execute(sql).await?;
-    Ok(())
+    delete.bind(email).bind(team).execute(&mut *sql).await?;
+    invitation::delete_unbacked(sql, email).await
+}
+
+pub async fn delete_of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<()> {
+    sqlx::query("DELETE FROM grants WHERE app_id = $1").bind(app_id).execute(&mut *sql).await?;
+    invitation::delete_of_app(sql, app_id).await
 }
 
 /// Replaces the roles that come from the groups of single sign-on. A role that was given by hand wins.
 pub async fn follow_groups(sql: &mut PgConnection, email: &str, roles: &BTreeMap<&str, Role>) -> Result<()> {
     let (teams, roles): (Vec<_>, Vec<_>) = roles.iter().map(|(team, role)| (*team, role.as_str())).unzip();
-    let delete = sqlx::query(
+    let delete = sqlx::query_scalar(
         "DELETE FROM grants WHERE email = $1 AND is_from_group
-           AND (team, role) NOT IN (SELECT * FROM unnest($2::text[], $3::text[]))",
+           AND (team, role) NOT IN (SELECT * FROM unnest($2::text[], $3::text[])) RETURNING team",
     );
-    if delete.bind(email).bind(&teams).bind(&roles).execute(&mut *sql).await?.rows_affected() > 0 {
-        delete_invitations_involving(sql, email).await?;
-    }
+    let changed_teams: Vec<String> = delete.bind(email).bind(&teams).bind(&roles).fetch_all(&mut *sql).await?;
 
     let insert = sqlx::query(
         "INSERT INTO grants (email, team, role, is_from_group)
          SELECT $1, team, role, true FROM unnest($2::text[], $3::text[]) mapped (team, role) ON CONFLICT DO NOTHING",
     );
-    insert.bind(email).bind(teams).bind(roles).execute(sql).await?;
-    Ok(())
-}
+    insert.bind(email).bind(teams).bind(roles).execute(&mut *sql).await?;
 
-/// A person who loses a right must not get it back by a link that they have kept.
-pub(crate) async fn delete_invitations_involving(sql: &mut PgConnection, email: &str) -> Result<()> {
-    sqlx::query("DELETE FROM invitations WHERE $1 IN (email, invited_by)").bind(email).execute(sql).await?;
+    for team in changed_teams {
+        invitation::delete_unbacked(sql, email).await?;
+        invitation::delete_for_person(sql, email, &Target::Team(team)).await?;
+    }
     Ok(())
 }

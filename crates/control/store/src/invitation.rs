@@ -7,9 +7,25 @@ use sqlx::{PgConnection, Row as _};
 
 use crate::columns::{Columns as _, all};
 use crate::error::Result;
-use crate::grant::Target;
 use crate::id::{AppUuid, parse_uuid};
 use crate::token;
+
+/// The team or the app for which a role holds.
+#[derive(Clone, Debug)]
+pub enum Target {
+    Team(String),
+    App(AppUuid),
+}
+
+impl Target {
+    /// Returns the values of `team` and `app_id`.
+    pub(crate) fn columns(&self) -> (Option<&str>, Option<AppUuid>) {
+        match self {
+            Self::Team(name) => (Some(name), None),
+            Self::App(id) => (None, Some(*id)),
+        }
+    }
+}
 
 fn invitation(row: &PgRow) -> sqlx::Result<Invitation> {
     Ok(Invitation {
@@ -57,6 +73,27 @@ pub async fn delete(sql: &mut PgConnection, id: &str) -> Result<bool> {
 
 pub async fn delete_of_app(sql: &mut PgConnection, id: AppUuid) -> Result<()> {
     sqlx::query("DELETE FROM invitations WHERE app_id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+/// Deletes a person's invitations that they could not make any more. They must not get a right back by a link that they have kept.
+pub(crate) async fn delete_unbacked(sql: &mut PgConnection, inviter: &str) -> Result<()> {
+    let delete = sqlx::query(
+        "DELETE FROM invitations i WHERE invited_by = $1 AND NOT EXISTS (SELECT FROM users WHERE email = $1 AND is_admin)
+           AND (is_admin OR is_reset OR NOT EXISTS (SELECT FROM grants g WHERE g.email = $1 AND g.role = 'admin'
+             AND (g.app_id = i.app_id OR g.team = coalesce(i.team, (SELECT team FROM apps WHERE app_id = i.app_id)))))",
+    );
+    delete.bind(inviter).execute(sql).await?;
+    Ok(())
+}
+
+/// Deletes the invitations with which a person could get back into a team or an app.
+pub(crate) async fn delete_for_person(sql: &mut PgConnection, email: &str, target: &Target) -> Result<()> {
+    let (team, app_id) = target.columns();
+    let delete = sqlx::query(
+        "DELETE FROM invitations WHERE email = $1 AND (team = $2 OR app_id = $3 OR app_id IN (SELECT app_id FROM apps WHERE team = $2))",
+    );
+    delete.bind(email).bind(team).bind(app_id).execute(sql).await?;
     Ok(())
 }
 

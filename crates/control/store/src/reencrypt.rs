@@ -13,7 +13,7 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 17] = [
+const TABLES: [Table; 18] = [
     Table("backup_settings", ("id", "int"), &["settings"]),
     Table("stored_backups", ("id", "text"), &["place"]),
     Table("backup_copies", ("id", "uuid"), &["place"]),
@@ -26,6 +26,7 @@ const TABLES: [Table; 17] = [
     Table("releases", ("release_id", "uuid"), &["env", "processes"]),
     Table("pending_changes", ("id", "uuid"), &["env"]),
     Table("resources", ("resource_id", "uuid"), &["env"]),
+    Table("resource_credentials", ("resource_id", "uuid"), &["database_passwords"]),
     Table("certificates", ("id", "uuid"), &["key"]),
     Table("managed_certificates", ("id", "uuid"), &["key"]),
     Table("acme_config", ("id", "int"), &["account_key", "eab_hmac_key"]),

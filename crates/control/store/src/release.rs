@@ -176,21 +176,31 @@ pub async fn unused_layers(sql: &mut PgConnection, layers: &[String]) -> Result<
     Ok(unused.bind(layers).fetch_all(sql).await?)
 }
 
-/// Returns the names of the apps that declare each service in any of their releases. Omits the platform's own services.
+/// Returns the names and the marked ids of the apps that declare each service in any of their releases. Omits the platform's
+/// own services.
 pub async fn service_owners(sql: &mut PgConnection) -> sqlx::Result<BTreeMap<String, BTreeSet<String>>> {
     let owners = sqlx::query_as::<_, (String, Vec<String>)>(
-        "SELECT service #>> '{}', array_agg(DISTINCT a.name::text)
+        "SELECT service #>> '{}', array_agg(DISTINCT a.name::text) || array_agg(DISTINCT $1 || a.app_id::text)
          FROM (SELECT app_id, processes FROM releases WHERE deleted_at IS NULL
                UNION ALL SELECT a.app_id, processes FROM apps a JOIN releases USING (release_id)) r
          JOIN apps a USING (app_id), jsonb_path_query(r.processes, '$.*.ports[*].service.name') service
          WHERE a.deleted_at IS NULL AND service #>> '{}' <> '' GROUP BY 1",
     );
-    let owners =
-        owners.fetch_all(sql).await?.into_iter().filter(|(service, _)| !Catalogue::own().reserves_service(service));
+    let owners = owners.bind(flynn_types::discoverd::OWNER_ID_PREFIX).fetch_all(sql).await?;
+    let owners = owners.into_iter().filter(|(service, _)| !Catalogue::own().reserves_service(service));
     Ok(owners.map(|(service, apps)| (service, apps.into_iter().collect())).collect())
 }
 
-/// Returns one entry of [`service_owners`], in the order of the names.
+/// Returns the services that any release of an app declares.
+pub async fn services_of(sql: &mut PgConnection, app_id: AppUuid) -> Result<BTreeSet<String>> {
+    let services = sqlx::query_scalar::<_, String>(
+        "SELECT DISTINCT service #>> '{}' FROM releases, jsonb_path_query(processes, '$.*.ports[*].service.name') service
+         WHERE app_id = $1 AND deleted_at IS NULL",
+    );
+    Ok(services.bind(app_id).fetch_all(sql).await?.into_iter().collect())
+}
+
+/// Returns the names in one entry of [`service_owners`], in their order.
 pub async fn owners_of_service(sql: &mut PgConnection, service: &str) -> sqlx::Result<Vec<String>> {
     if service.is_empty() || Catalogue::own().reserves_service(service) {
         return Ok(Vec::new());

@@ -2,9 +2,11 @@
 
 use flynn_types::access::Amounts;
 use flynn_types::resource::ResourceType;
+use flynn_types::team::LoginRule;
 use sqlx::PgConnection;
 use sqlx::types::Json;
 
+use crate::columns::Columns as _;
 use crate::error::{Error, Result};
 
 /// The metadata in which a one-off job keeps its memory limit, which the record of a job otherwise lacks.
@@ -46,6 +48,16 @@ pub async fn quota(sql: &mut PgConnection, name: &str) -> Result<Amounts> {
 
 pub async fn set_quota(sql: &mut PgConnection, name: &str, quota: Amounts) -> Result<()> {
     sqlx::query("UPDATE teams SET quota = $2 WHERE name = $1").bind(name).bind(Json(quota)).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn login_rule(sql: &mut PgConnection, name: &str) -> Result<LoginRule> {
+    let row = sqlx::query("SELECT login_rule FROM teams WHERE name = $1").bind(name).fetch_one(sql).await?;
+    Ok(row.parsed("login_rule")?)
+}
+
+pub async fn set_login_rule(sql: &mut PgConnection, name: &str, rule: LoginRule) -> Result<()> {
+    sqlx::query("UPDATE teams SET login_rule = $2 WHERE name = $1").bind(name).bind(rule.as_str()).execute(sql).await?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use sqlx::{PgConnection, Row as _};
 
 use crate::columns::Columns as _;
 use crate::error::Result;
-use crate::grant;
+use crate::{grant, invitation};
 
 /// A person with their credentials.
 #[derive(Default)]
@@ -16,6 +16,7 @@ pub struct Account {
     pub password_hash: Option<Secret>,
     /// In base32; empty without one.
     pub totp_key: Secret,
+    pub recovery_codes_left: usize,
 }
 
 pub async fn find(sql: &mut PgConnection, email: &str) -> Result<Option<Account>> {
@@ -34,7 +35,8 @@ pub async fn find(sql: &mut PgConnection, email: &str) -> Result<Option<Account>
         grants: grant::of_user(sql, email).await?,
         created_at: row.time("created_at")?,
     };
-    Ok(Some(Account { user, password_hash, totp_key: decrypt_text(&row, "totp_key")?.into() }))
+    let recovery_codes_left = row.or_default::<Vec<String>>("recovery_codes")?.len();
+    Ok(Some(Account { user, password_hash, totp_key: decrypt_text(&row, "totp_key")?.into(), recovery_codes_left }))
 }
 
 pub async fn emails(sql: &mut PgConnection) -> Result<Vec<String>> {
@@ -51,7 +53,18 @@ pub async fn insert(sql: &mut PgConnection, email: &str, name: &str, invited_by:
 /// Also deletes the person's roles, tokens, logins and invitations.
 pub async fn delete(sql: &mut PgConnection, email: &str) -> Result<()> {
     sqlx::query("DELETE FROM users WHERE email = $1").bind(email).execute(&mut *sql).await?;
-    grant::delete_invitations_involving(sql, email).await
+    sqlx::query("DELETE FROM invitations WHERE $1 IN (email, invited_by)").bind(email).execute(sql).await?;
+    Ok(())
+}
+
+/// Ends every way into the account that a thief may have: the password, single sign-on, logins, tokens and invitations.
+pub async fn revoke_credentials(sql: &mut PgConnection, email: &str) -> Result<()> {
+    let update = sqlx::query(
+        "WITH revoked AS (DELETE FROM tokens WHERE email = $1), withdrawn AS (DELETE FROM invitations WHERE invited_by = $1)
+         UPDATE users SET password_hash = NULL, sso_identity = NULL WHERE email = $1",
+    );
+    update.bind(email).execute(sql).await?;
+    Ok(())
 }
 
 pub async fn set_admin(sql: &mut PgConnection, email: &str, is_admin: bool) -> Result<()> {
@@ -60,7 +73,12 @@ pub async fn set_admin(sql: &mut PgConnection, email: &str, is_admin: bool) -> R
         .bind(is_admin)
         .execute(&mut *sql)
         .await?;
-    if is_admin { Ok(()) } else { grant::delete_invitations_involving(sql, email).await }
+    if is_admin {
+        return Ok(());
+    }
+
+    sqlx::query("DELETE FROM invitations WHERE email = $1 AND is_admin").bind(email).execute(&mut *sql).await?;
+    invitation::delete_unbacked(sql, email).await
 }
 
 /// Also ends the person's logins, because somebody else may have known the old password.
@@ -75,7 +93,8 @@ pub async fn set_password(sql: &mut PgConnection, email: &str, hash: &Secret) ->
 
 /// Turns the second factor off, and stores the key with which a first code turns it on.
 pub async fn set_totp_key(sql: &mut PgConnection, email: &str, key: &str) -> Result<()> {
-    let update = sqlx::query("UPDATE users SET totp_key = $2, totp_step = NULL WHERE email = $1");
+    let update =
+        sqlx::query("UPDATE users SET totp_key = $2, totp_step = NULL, recovery_codes = NULL WHERE email = $1");
     update.bind(email).bind(encrypt_text(key)).execute(sql).await?;
     Ok(())
 }
@@ -84,6 +103,19 @@ pub async fn set_totp_key(sql: &mut PgConnection, email: &str, key: &str) -> Res
 pub async fn use_totp_step(sql: &mut PgConnection, email: &str, step: u64) -> Result<bool> {
     let update = sqlx::query("UPDATE users SET totp_step = $2 WHERE email = $1 AND coalesce(totp_step, 0) < $2");
     Ok(update.bind(email).bind(step.cast_signed()).execute(sql).await?.rows_affected() > 0)
+}
+
+pub async fn set_recovery_codes(sql: &mut PgConnection, email: &str, hashes: &[String]) -> Result<()> {
+    sqlx::query("UPDATE users SET recovery_codes = $2 WHERE email = $1").bind(email).bind(hashes).execute(sql).await?;
+    Ok(())
+}
+
+/// Returns `false` if the person has no unused code with this hash.
+pub async fn use_recovery_code(sql: &mut PgConnection, email: &str, hash: &str) -> Result<bool> {
+    let update = sqlx::query(
+        "UPDATE users SET recovery_codes = array_remove(recovery_codes, $2) WHERE email = $1 AND $2 = ANY(recovery_codes)",
+    );
+    Ok(update.bind(email).bind(hash).execute(sql).await?.rows_affected() > 0)
 }
 
 pub async fn email_of_sso_identity(sql: &mut PgConnection, identity: &str) -> Result<Option<String>> {

@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use flynn_core::auth::{Authorized, Caller, Component, Permission};
 use flynn_core::{ApiState, audit};
-use flynn_endpoints::{Endpoints, Input};
+use flynn_endpoints::{Endpoints, Input, QueryInput};
 use flynn_http::Item;
 use flynn_store as store;
 use flynn_store::{AppUuid, HasUuid, Result, invalid};
@@ -17,6 +17,7 @@ use flynn_types::error::ApiError;
 use flynn_types::source::{
     Build, BuildAssignment, BuildOutput, BuildProgress, BuildState, Source, SourceKind, WAITING_PREFIX,
 };
+use flynn_types::team::TeamLimit;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -38,6 +39,13 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/apps/{app}/builds/{id}/log", Permission::App(Action::Read), "The log of a build as a stream", log)
         .response::<BuildOutput>()
         .post("/builds/claim", Permission::Platform, "Take the next queued build", claim)
+        .parameter::<bool>("reserved", "Only of a team that has no running build from the queue")
+        .get(
+            "/apps/{app}/build-time-limit",
+            Permission::App(Action::Read),
+            "The minutes that a build of an app may take, or null",
+            time_limit,
+        )
         .post("/builds/{id}/progress", Permission::Platform, "Report on a build; returns whether to cancel it", report)
         .request::<BuildProgress>()
 }
@@ -143,10 +151,26 @@ async fn wait_for_output(api: &ApiState, app_id: AppUuid, id: Uuid, position: i6
     }
 }
 
-async fn claim(State(api): State<ApiState>) -> Result<Json<Option<BuildAssignment>>> {
+async fn time_limit(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Option<i64>>> {
     let sql = &mut *api.sql().await?;
-    let Some(mut build) = store::build::claim(sql).await? else { return Ok(Json(None)) };
-    let connection = store::repository::of_app(sql, AppUuid::parse(&build.app)?).await?;
+    let team = store::access::get(sql, app.uuid()?).await?.team;
+    Ok(Json(store::limit::of_team(sql, &team).await?.get(TeamLimit::BuildMinutes)))
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct ClaimOptions {
+    reserved: bool,
+}
+
+async fn claim(
+    State(api): State<ApiState>,
+    QueryInput(options): QueryInput<ClaimOptions>,
+) -> Result<Json<Option<BuildAssignment>>> {
+    let mut change = api.change().await?;
+    let Some(mut build) = store::build::claim(change.sql(), options.reserved).await? else { return Ok(Json(None)) };
+    let connection = store::repository::of_app(change.sql(), AppUuid::parse(&build.app)?).await?;
+    change.commit().await?;
 
     let connection = connection.filter(|connection| connection.settings.url == build.source.location);
 

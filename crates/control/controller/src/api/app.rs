@@ -1,7 +1,7 @@
 //! Apps.
 
 use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use flynn_core::apps::{self, AppUpdate};
 use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::deleted::{self, Deletion};
@@ -9,8 +9,8 @@ use flynn_core::platform_guard::PlatformGuard;
 use flynn_core::{ApiState, audit};
 use flynn_database::tasks::{Start, Task};
 use flynn_endpoints::{Endpoints, Input, Page, QueryInput, RawBody};
-use flynn_store::Result;
-use flynn_types::access::{Action, WithAuthor};
+use flynn_store::{Result, invalid};
+use flynn_types::access::{Action, UnknownName, WithAuthor};
 use flynn_types::controller::App;
 use flynn_types::id::AppId;
 
@@ -44,7 +44,18 @@ pub(super) fn endpoints() -> Endpoints {
         )
         .request::<App>()
         .post("/apps/{app}/push", Permission::App(Action::Deploy), "An app, if the caller may push to it", check_push)
-        .get("/apps/{app}/clone", Permission::App(Action::Reveal), "An app, if the caller may clone its code", read)
+        .get(
+            "/apps/{app}/clone",
+            Permission::App(Action::Reveal),
+            "An app, if the caller may clone its code",
+            check_clone,
+        )
+        .get(
+            "/apps/{app}/permissions/{action}",
+            Permission::App(Action::Read),
+            "Succeeds if the caller may do this to an app",
+            check_permission,
+        )
         .post(
             "/apps/{app}/gc",
             Permission::App(Action::Deploy),
@@ -70,6 +81,21 @@ async fn read(Authorized(app): Authorized) -> Result<Json<App>> {
 async fn check_push(caller: Caller, Authorized(app): Authorized) -> Result<Json<WithAuthor<App>>> {
     audit::with(|draft| draft.is_due = false);
     Ok(Json(WithAuthor { object: app, author: caller.name }))
+}
+
+async fn check_clone(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<App>> {
+    audit::write_reveal(&api, ["the code".to_owned()].into()).await?;
+    Ok(Json(app))
+}
+
+async fn check_permission(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Authorized(app): Authorized,
+    Path((_, action)): Path<(String, String)>,
+) -> Result<()> {
+    let action = action.parse().map_err(|err: UnknownName| invalid("", err.to_string()))?;
+    caller.require(&mut *api.sql().await?, action, &app.id).await.map(drop)
 }
 
 #[derive(Default, serde::Deserialize)]

@@ -16,6 +16,7 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/deleted", Permission::AnyCaller, "The apps and resources that can be undeleted, newest first", list)
         .post("/deleted/{id}", Permission::AnyCaller, "Undelete an app or a resource", undelete)
         .parameter::<String>("as", "Another name for the app or the attachment")
+        .parameter::<String>("team", "The team for an app whose own team was deleted")
         .delete("/deleted/{id}", Permission::AnyCaller, "Purge a deleted app or resource (asynchronous)", purge)
 }
 
@@ -30,23 +31,16 @@ async fn list(State(api): State<ApiState>, caller: Caller) -> Result<Json<Vec<De
     Ok(Json(objects))
 }
 
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct Options {
-    #[serde(rename = "as")]
-    name: String,
-}
-
 async fn undelete(
     State(api): State<ApiState>,
     caller: Caller,
     Path(id): Path<String>,
-    QueryInput(options): QueryInput<Options>,
+    QueryInput(options): QueryInput<deleted::UndeleteOptions>,
 ) -> Result<Json<Undeleted>> {
     let task_api = api.clone();
     let undeleting = async move {
         let mut change = task_api.change().await?;
-        let (undeleted, resources) = deleted::undelete(&task_api, &mut change, &caller, &id, options.name).await?;
+        let (undeleted, resources) = deleted::undelete(&task_api, &mut change, &caller, &id, options).await?;
 
         // Last, because nothing here is undone if the request fails.
         for resource in &resources {

@@ -1,7 +1,10 @@
 //! Single variables, and `.env` files. Variables are changed by a new release.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::{Path, State};
+use flynn_core::app_data::AppData;
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::releases::pending;
 use flynn_core::{ApiState, audit};
@@ -14,6 +17,12 @@ use flynn_types::overview::{EnvFile, Variable};
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/apps/{app}/env/{name}", Permission::App(Action::Reveal), "The value of one variable", reveal)
+        .get(
+            "/apps/{app}/variable-sources",
+            Permission::App(Action::Read),
+            "For each variable, the id of the resource that provides it, or an empty text",
+            sources,
+        )
         .post("/env-files", Permission::AnyCaller, "Read a .env file as the client does, without storing it", parse)
         .request::<EnvFile>()
 }
@@ -30,6 +39,16 @@ async fn reveal(
 
     audit::write_reveal(&api, [name.clone()].into()).await?;
     Ok(Json(Variable { name, value }))
+}
+
+async fn sources(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<BTreeMap<String, String>>> {
+    let sql = &mut *api.sql().await?;
+    let release = store::release::current_of(sql, &app).await?.unwrap_or_default();
+    let shown = pending::as_shown(sql, &app, release).await?;
+
+    // A variable may be called `key`, which elsewhere marks a secret.
+    audit::mark_harmless();
+    Ok(Json(AppData::of(sql, &app).await?.sources(&shown)))
 }
 
 async fn parse(Input(file): Input<EnvFile>) -> Result<Json<Vec<Variable>>> {

@@ -11,12 +11,12 @@ use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::{ApiState, audit, hosts, network};
 use flynn_endpoints::Endpoints;
 use flynn_store as store;
-use flynn_store::{Result, forbidden, invalid};
+use flynn_store::{Error, HasUuid as _, Result, forbidden, invalid};
 use flynn_types::access::Action;
 use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::ApiError;
 use flynn_types::host::metadata;
-use flynn_types::network::{Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS};
+use flynn_types::network::{AppLink, Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS};
 use ipnet::Ipv4Net;
 
 /// The jobs of a host that does not respond count as unknown addresses.
@@ -42,7 +42,13 @@ pub(super) fn endpoints() -> Endpoints {
         .put("/network/isolation", Permission::Cluster, "Let apps reach only what the policy names", isolation)
         .delete("/network/isolation", Permission::Cluster, "Let apps reach everything", isolation)
         .put("/network/links/{app}/{target}", Permission::App(Action::Deploy), "Let an app reach another", link)
-        .delete("/network/links/{app}/{target}", Permission::App(Action::Deploy), "Remove a link", link)
+        .delete(
+            "/network/links/{app}/{target}",
+            Permission::AnyCaller,
+            "Remove a link; needs deploy for either app",
+            unlink,
+        )
+        .get("/apps/{app}/links", Permission::App(Action::Read), "The links from and to an app", links)
         .put("/network/public-services/{service}", Permission::Cluster, "Let all apps reach a service", public_service)
         .delete(
             "/network/public-services/{service}",
@@ -67,8 +73,12 @@ pub(super) fn endpoints() -> Endpoints {
 async fn read(State(api): State<ApiState>, caller: Caller) -> Result<Json<NetworkPolicy>> {
     let mut policy = network::policy(&api).await?;
     if !caller.is_admin() {
-        let links = caller.filter(&mut *api.sql().await?, Vec::from_iter(policy.links), |(app, _)| vec![app]).await?;
-        policy.links = links.into_iter().collect();
+        let apps = caller.apps(&mut *api.sql().await?, Action::Read).await?;
+        let visible: BTreeSet<_> = apps.into_iter().map(|owned| owned.app.id).collect();
+        for (source, targets) in &mut policy.links {
+            targets.retain(|target| visible.contains(source) || visible.contains(target));
+        }
+        policy.links.retain(|_, targets| !targets.is_empty());
     }
     Ok(Json(policy))
 }
@@ -89,21 +99,77 @@ async fn isolation(State(api): State<ApiState>, method: Method) -> Result<()> {
     network::change(&api, |policy| policy.isolated = method == Method::PUT).await
 }
 
+async fn links(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Vec<AppLink>>> {
+    let policy = network::policy(&api).await?;
+    let sql = &mut *api.sql().await?;
+    let own = store::access::get(sql, app.uuid()?).await?;
+
+    let mut links = Vec::new();
+    for (source, target) in network::links(sql, &policy, Some(&own)).await? {
+        links.push(AppLink {
+            app: source.app.name,
+            team: source.team,
+            target: target.app.name,
+            target_team: target.team,
+        });
+    }
+    Ok(Json(links))
+}
+
 async fn link(
     State(api): State<ApiState>,
     caller: Caller,
-    method: Method,
     Authorized(app): Authorized,
     Path((_, target)): Path<(String, String)>,
 ) -> Result<()> {
+    let mut change = api.change().await?;
+    let target = store::access::find(change.sql(), &target).await?;
+    caller.require_on(change.sql(), Action::Deploy, &target).await?;
+
+    // A move of either app waits until the link is stored, and then finds it.
+    let mut teams = BTreeSet::new();
+    for id in BTreeSet::from([&app.id, &target.app.id]) {
+        let locked = store::app::lock(change.sql(), id).await?;
+        teams.insert(store::access::get(change.sql(), locked.uuid()?).await?.team);
+    }
+    if teams.len() > 1 && !caller.is_admin() {
+        return Err(forbidden(&format!(
+            "{} belongs to another team than {}; only a cluster administrator can link two teams",
+            target.app.name, app.name
+        )));
+    }
+
+    describe_access(&Method::PUT, &app.name, &target.app.name);
+    set_link(&api, &Method::PUT, &app.id, &target.app.id).await?;
+    change.commit().await
+}
+
+/// The people of the target may end a link too, and neither side needs a role in the other.
+async fn unlink(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Path((source, target)): Path<(String, String)>,
+) -> Result<()> {
     let mut sql = api.sql().await?;
+    let source = store::access::find(&mut sql, &source).await?;
     let target = store::access::find(&mut sql, &target).await?;
-    caller.require_on(&mut sql, if method == Method::PUT { Action::Deploy } else { Action::Read }, &target).await?;
+
+    let rights = |owned| (caller.may(Action::Deploy, owned), caller.may(Action::Read, owned));
+    let [own, other] = if rights(&target) > rights(&source) { [&target, &source] } else { [&source, &target] };
+    caller.require_on(&mut sql, Action::Deploy, own).await?;
     drop(sql);
 
-    describe_access(&method, &app.name, &target.app.name);
-    network::change(&api, |policy| {
-        toggle(policy.links.entry(app.id.clone()).or_default(), &method, &target.app.id);
+    if !caller.may(Action::Read, other) && !network::policy(&api).await?.connects(&source.app.id, &target.app.id) {
+        return Err(Error::Concealed);
+    }
+    audit::touches_app(other);
+    describe_access(&Method::DELETE, &source.app.name, &target.app.name);
+    set_link(&api, &Method::DELETE, &source.app.id, &target.app.id).await
+}
+
+async fn set_link(api: &ApiState, method: &Method, source_id: &str, target_id: &str) -> Result<()> {
+    network::change(api, |policy| {
+        toggle(policy.links.entry(source_id.to_owned()).or_default(), method, target_id);
         policy.links.retain(|_, targets| !targets.is_empty());
     })
     .await

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
+use flynn_core::app_data::AppData;
 use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::platform_guard::PlatformGuard;
 use flynn_core::releases::{self, ReleaseOptions, TOOL_APPS};
@@ -61,7 +62,12 @@ async fn list(
 }
 
 async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Release>> {
-    Ok(Json(store::release::get(&mut *api.sql().await?, ReleaseUuid::parse(&id)?).await?))
+    let sql = &mut *api.sql().await?;
+    let release = store::release::get(sql, ReleaseUuid::parse(&id)?).await?;
+    let Ok(app_id) = release.app_id.parse() else { return Ok(Json(release)) };
+
+    let app = store::access::get(sql, app_id).await?.app;
+    Ok(Json(AppData::of(sql, &app).await?.with_present_passwords(release)))
 }
 
 async fn list_of_app(
@@ -70,7 +76,13 @@ async fn list_of_app(
     Authorized(app): Authorized,
 ) -> Result<Json<Vec<WithAuthor<Release>>>> {
     let mut sql = api.sql().await?;
-    Ok(Json(page.of(store::release::of_app(&mut sql, app.uuid()?).await?, |release| release.object.id.clone())?))
+    let releases =
+        page.of(store::release::of_app(&mut sql, app.uuid()?).await?, |release| release.object.id.clone())?;
+
+    // Restores and exports copy these releases to where the rotations of their passwords are unknown.
+    let data = AppData::of(&mut sql, &app).await?;
+    let present = releases.into_iter().map(|it| WithAuthor { object: data.with_present_passwords(it.object), ..it });
+    Ok(Json(present.collect()))
 }
 
 async fn create(

@@ -173,8 +173,9 @@ async fn provision(
 
 async fn deprovision(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<Resource>> {
-    resources::deprovision(&api, guard, &provider, &id).await.map(Json)
+    resources::deprovision(&api, &caller, guard, &provider, &id).await.map(Json)
 }

@@ -65,6 +65,7 @@ async fn create(
     let created =
         Schedule { number: existing.last().map_or(1, |last| last.number + 1), next_at: Some(next.into()), ..new };
     store::schedule::insert(change.sql(), app_id, &created).await?;
+    flynn_core::audit::describe(format!("Add the schedule {} ({})", created.number, created.expression));
     change.commit().await?;
 
     api.wakeups.schedules.wake();

@@ -2,8 +2,11 @@
 //!
 //! A stored release never changes. Wherever it is about to run, and where it is read as the app's current release, the controller
 //! adds the app's attached resources and volume mounts. A rollback therefore keeps both, whichever client asks for it.
+//! It also replaces the passwords that a rotation has ended, so no rollback brings one back.
 
 pub mod attachments;
+pub mod owner;
+mod passwords;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -14,9 +17,13 @@ use flynn_store::{HasUuid, Result};
 use flynn_types::controller::{App, Release, VolumeMount, VolumeReq};
 use sqlx::PgConnection;
 
+use passwords::Replacements;
+
 #[derive(Default)]
 pub struct AppData {
     attachments: Vec<StoredAttachment>,
+    /// Only for attached resources. Any other app would learn the new password from the old one.
+    to_present_passwords: Replacements,
     mounts: Vec<VolumeMount>,
 }
 
@@ -30,7 +37,11 @@ impl AppData {
         }
 
         for stored in store::attachment::of_apps(sql, &ids).await? {
-            all.entry(stored.app_id.clone()).or_default().attachments.push(stored);
+            let data = all.entry(stored.app_id.clone()).or_default();
+            if stored.link != Link::Detached {
+                data.to_present_passwords.add_to_present(&stored);
+            }
+            data.attachments.push(stored);
         }
         for (app_id, mount) in store::volume_mount::of_apps(sql, &ids).await? {
             all.entry(app_id).or_default().mounts.push(mount);
@@ -42,6 +53,20 @@ impl AppData {
         Ok(Self::of_all(sql, std::slice::from_ref(app)).await?.remove(&app.id).unwrap_or_default())
     }
 
+    /// Returns the id of the attached resource that provides each variable of a release. A value of the user's has an empty id.
+    pub fn sources(&self, release: &Release) -> BTreeMap<String, String> {
+        let mut sources = BTreeMap::new();
+        let env = self.with_present_passwords(release.clone()).env;
+        sources.extend(env.keys().map(|name| (name.clone(), String::new())));
+
+        for stored in self.attachments.iter().filter(|stored| stored.link != Link::Detached) {
+            let mut variables = stored.attachment.variables();
+            variables.retain(|name, value| env.get(name) == Some(value));
+            sources.extend(variables.into_keys().map(|name| (name, stored.attachment.resource.id.clone())));
+        }
+        sources
+    }
+
     /// Returns the data as it would be if this resource were detached.
     #[must_use]
     pub fn without_resource(mut self, id: &str) -> Self {
@@ -51,8 +76,21 @@ impl AppData {
         self
     }
 
-    pub fn add_to(&self, mut release: Release) -> Release {
+    /// Returns the release as it is stored, except for the passwords that a rotation has ended.
+    pub fn with_present_passwords(&self, mut release: Release) -> Release {
+        self.to_present_passwords.apply_to_release(&mut release);
+        release
+    }
+
+    pub fn add_to(&self, release: Release) -> Release {
+        let mut release = self.with_present_passwords(release);
         variables::apply(&self.attachments, &mut release.env);
+
+        let mut to_interim = Replacements::default();
+        for stored in self.attachments.iter().filter(|stored| stored.link != Link::Detached) {
+            to_interim.add_to_interim(stored);
+        }
+        to_interim.apply_to_release(&mut release);
 
         for mount in &self.mounts {
             let Some(process) = release.processes.get_mut(&mount.job_type) else { continue };

@@ -9,6 +9,8 @@ use flynn_store::attachment::{Link, StoredAttachment};
 use flynn_types::controller::ResourceAttachment;
 use flynn_types::engine::{Engine, JDBC_DATABASE_URL};
 
+use super::passwords::Replacements;
+
 type Env = BTreeMap<String, String>;
 
 pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
@@ -18,12 +20,20 @@ pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
     for attachment in known() {
         slots.extend(["", attachment.name.as_str()].map(|prefix| (&attachment.provider_name, prefix)));
     }
+
+    // The copies of a resource that was detached before a rotation have its old password. The new one serves only to find them.
+    let mut to_present = Replacements::default();
+    stored.iter().for_each(|it| to_present.add_to_present(it));
+    let mut comparable = env.clone();
+    to_present.apply(&mut comparable);
+
     for (provider, prefix) in slots {
-        if let Some(copied) = copied_into(env, prefix, known().filter(|it| it.provider_name == *provider)) {
+        if let Some(copied) = copied_into(&comparable, prefix, known().filter(|it| it.provider_name == *provider)) {
             let copies = copied.variables_as(prefix);
-            env.retain(|name, value| copies.get(name) != Some(value));
+            comparable.retain(|name, value| copies.get(name) != Some(value));
         }
     }
+    env.retain(|name, _| comparable.contains_key(name));
 
     // An app with both engines reaches PostgreSQL by this variable, whichever database was attached or restored last.
     for StoredAttachment { attachment, .. } in stored.iter().filter(|it| it.link == Link::Attached) {
@@ -67,7 +77,7 @@ mod tests {
             ResourceAttachment { name: name.into(), is_main: name.is_empty(), ..ResourceAttachment::default() };
         let env = [("HOST", "server"), ("USER", id), ("PASSWORD", id), ("URL", id)];
         attachment.resource.env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        StoredAttachment { app_id: String::new(), attachment, link }
+        StoredAttachment { app_id: String::new(), attachment, link, credentials: Default::default() }
     }
 
     fn applied(stored: &[StoredAttachment], mut env: Env) -> Env {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use flynn_store::access::OwnedApp;
 use flynn_store::token::Scope;
 use flynn_types::access::{Action, Role};
+use flynn_types::team::LoginRule;
 use uuid::Uuid;
 
 use super::component::Component;
@@ -21,6 +22,12 @@ pub struct Caller {
     pub email: Option<String>,
     /// Set for the tokens of `flynn token`, but not for logins.
     pub api_token: Option<Uuid>,
+    /// The id of the browser's or the client's login.
+    pub login: Option<Uuid>,
+    /// The strictest rule of a team that the credential meets.
+    pub login_strength: LoginRule,
+    /// The teams in which the person's roles do not count, because their login is too weak.
+    pub unmet_rules: BTreeMap<String, LoginRule>,
     pub rights: Rights,
     pub scope: Scope,
 }
@@ -41,7 +48,17 @@ pub enum Rights {
 
 impl Caller {
     pub fn new(name: &str, credential: String, rights: Rights) -> Self {
-        Self { name: name.to_owned(), credential, email: None, api_token: None, rights, scope: Scope::default() }
+        Self {
+            name: name.to_owned(),
+            credential,
+            email: None,
+            api_token: None,
+            login: None,
+            login_strength: LoginRule::Any,
+            unmet_rules: BTreeMap::new(),
+            rights,
+            scope: Scope::default(),
+        }
     }
 
     /// Returns the caller for the changes that the controller makes by itself.
@@ -77,12 +94,17 @@ impl Caller {
     pub fn role_in_team(&self, team: &str) -> Option<Role> {
         match &self.rights {
             _ if self.is_admin() => Some(Role::Admin),
+            _ if self.unmet_rules.contains_key(team) => None,
             Rights::Member { teams, .. } if self.scope.is_unlimited() => teams.get(team).copied(),
             _ => None,
         }
     }
 
     pub fn may(&self, action: Action, owned: &OwnedApp) -> bool {
+        !self.unmet_rules.contains_key(&owned.team) && self.may_with_strong_login(action, owned)
+    }
+
+    pub(super) fn may_with_strong_login(&self, action: Action, owned: &OwnedApp) -> bool {
         let has_right = match &self.rights {
             Rights::Everything => true,
             Rights::Component(component) => component.may(action, &owned.app),

@@ -15,8 +15,15 @@ const ROUTER: &[&str] = &[
     "PUT /acme/records/*",
     "DELETE /acme/*",
 ];
-const STATUS: &[&str] =
-    &["GET /apps", "GET /active-jobs", "GET /routes", "GET /acme/records", "GET /backup", "GET /backups"];
+const STATUS: &[&str] = &[
+    "GET /apps",
+    "GET /active-jobs",
+    "GET /routes",
+    "GET /acme/records",
+    "GET /backup",
+    "GET /backups",
+    "GET /access-warnings",
+];
 const SCHEDULER: &[&str] = &[
     "GET /formations",
     "GET /active-jobs",
@@ -50,6 +57,7 @@ const RECEIVER: &[&str] = &[
     "POST /builds/*",
     "POST /providers/{provider}/resources",
     "POST /apps/{app}/jobs/{job}/attach",
+    "POST /apps/{app}/host-keys",
     "POST /apps/{app}/schedules",
     "PUT /apps/{app}/releases/{id}/failure",
     "DELETE /apps/{app}/schedules/{number}",

@@ -12,13 +12,15 @@ pub use component::Component;
 pub use extract::{Authorized, Revocation};
 pub use permission::{PathParameters, Permission};
 
+use std::collections::BTreeMap;
+
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use chrono::{DateTime, Utc};
 use flynn_http::Authorization;
 use flynn_store as store;
 use flynn_store::Result;
-use flynn_types::access::TOKEN_PREFIX;
+use flynn_types::access::{Role, TOKEN_PREFIX};
 use flynn_types::secret::Secret;
 use sqlx::PgConnection;
 
@@ -98,17 +100,29 @@ pub async fn find_bearer(sql: &mut PgConnection, issued: &IssuedToken) -> Result
         return Ok(None);
     };
 
-    // Only the cluster's key creates tokens without an owner.
-    let rights = if token.is_admin || (token.is_api && token.email.is_none()) {
-        Rights::Everything
-    } else {
-        Rights::Member { teams: token.team_roles, apps: token.app_roles }
+    let mut unmet_rules = token.login_rules;
+    unmet_rules.retain(|_, rule| *rule > token.login_strength && !token.is_admin);
+
+    let (name, rights) = match (&token.email, token.team) {
+        // Its scope keeps such a token from acting for the team itself.
+        (None, Some(team)) => {
+            let name = format!("token {} of {team}", token.name);
+            (name, Rights::Member { teams: [(team, Role::Admin)].into(), apps: BTreeMap::new() })
+        }
+        // Only the cluster's key creates tokens without an owner.
+        (None, None) if token.is_api => (format!("token {}", token.name), Rights::Everything),
+        (None, None) => return Ok(None),
+        (Some(email), _) if token.is_admin => (email.clone(), Rights::Everything),
+        (Some(email), _) => (email.clone(), Rights::Member { teams: token.team_roles, apps: token.app_roles }),
     };
     let caller = Caller {
-        name: token.email.clone().unwrap_or_else(|| format!("token {}", token.name)),
-        credential: token.name,
+        name,
+        credential: if token.is_api { token.name } else { String::new() },
         email: token.email,
         api_token: token.is_api.then_some(token.id),
+        login: (!token.is_api).then_some(token.login_id),
+        login_strength: token.login_strength,
+        unmet_rules,
         rights,
         scope: token.scope,
     };

@@ -8,6 +8,7 @@ use flynn_store as store;
 use flynn_store::access::OwnedApp;
 use flynn_store::{AppUuid, Error, Result, forbidden};
 use flynn_types::access::{Action, Role};
+use flynn_types::team::LoginRule;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -50,9 +51,10 @@ impl Caller {
         if self.may(action, owned) {
             return Ok(());
         }
-        if !self.may(Action::Read, owned) {
+        if !self.may_with_strong_login(Action::Read, owned) {
             return Err(Error::Concealed);
         }
+        self.check_login_rule(&owned.team)?;
 
         let (name, role) = (&owned.app.name, action.required_role(owned.is_protected));
         if !self.scope.has_action(action) {
@@ -82,6 +84,7 @@ impl Caller {
         self.require_unlimited("act for a team")?;
         store::team::quota(sql, team).await?;
         audit::concerns_team(team);
+        self.check_login_rule(team)?;
         if self.role_in_team(team).ok_or(Error::Concealed)? >= role {
             return Ok(());
         }
@@ -125,6 +128,16 @@ impl Caller {
             objects.retain(|object| app_ids(object).iter().any(|id| visible.contains(id)));
         }
         Ok(objects)
+    }
+
+    fn check_login_rule(&self, team: &str) -> Result<()> {
+        let Some(rule) = self.unmet_rules.get(team) else { return Ok(()) };
+        let remedy = match rule {
+            LoginRule::SingleSignOn if self.api_token.is_some() => "log in by single sign-on, and create a new token",
+            LoginRule::SingleSignOn => "log in to the dashboard by single sign-on, and run `flynn login` again",
+            LoginRule::SecondFactor | LoginRule::Any => "turn it on under Account in the dashboard",
+        };
+        Err(forbidden(&format!("the team {team} requires {} of {}: {remedy}", rule.requirement(), self.name)))
     }
 
     fn beyond_scope(&self, activity: &str) -> Error {

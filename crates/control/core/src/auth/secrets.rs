@@ -17,7 +17,12 @@ pub enum Clearance {
 
 /// Hides the secrets above the clearance, and returns the names of the others.
 pub fn hide(document: &mut Value, clearance: Clearance) -> BTreeSet<String> {
-    let mut search = Search { clearance, revealed: BTreeSet::new() };
+    hide_except(document, clearance, None)
+}
+
+/// Like [`hide`]. With `only`, it also hides all secrets but the variables with those names.
+pub fn hide_except(document: &mut Value, clearance: Clearance, only: Option<&[String]>) -> BTreeSet<String> {
+    let mut search = Search { clearance, only, revealed: BTreeSet::new() };
     search.visit(document);
     search.revealed
 }
@@ -27,12 +32,13 @@ pub fn may_be_in(text: &str) -> bool {
     [r#""env":"#, r#"key":"#, r#""users":"#, r#""args":"#, r#""artifacts":"#].iter().any(|field| text.contains(field))
 }
 
-struct Search {
+struct Search<'a> {
     clearance: Clearance,
+    only: Option<&'a [String]>,
     revealed: BTreeSet<String>,
 }
 
-impl Search {
+impl Search<'_> {
     fn visit(&mut self, value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| self.visit(item)),
@@ -62,6 +68,13 @@ impl Search {
                 {
                     self.guard("a private key", value, Clearance::Everything);
                 }
+                // The names are no secret to a caller who could see the hashes.
+                ("users", Value::Array(users)) if self.only.is_some() && !hides_all => {
+                    for user in users {
+                        let name = user.as_str().and_then(|text| text.split(':').next()).unwrap_or_default();
+                        *user = format!("{name}:{HIDDEN}:{HIDDEN}").into();
+                    }
+                }
                 ("users", Value::Array(hashes)) => {
                     hashes.iter_mut().for_each(|hash| self.guard("the users of a route", hash, Clearance::Variables));
                 }
@@ -79,7 +92,8 @@ impl Search {
     }
 
     fn guard(&mut self, name: &str, secret: &mut Value, needed: Clearance) {
-        if self.clearance < needed {
+        let is_requested = self.only.is_none_or(|names| names.iter().any(|requested| requested == name));
+        if self.clearance < needed || !is_requested {
             *secret = HIDDEN.into();
         } else if secret != HIDDEN {
             self.revealed.insert(name.to_owned());

@@ -18,6 +18,8 @@ pub struct SingleSignOn {
     /// Each group with a team and the role in it.
     pub groups: Vec<(String, String, Role)>,
     pub ca_cert: String,
+    /// Whether an address counts without the claim `email_verified`, or against it. `None` leaves that to the cluster's age.
+    pub trusts_email: Option<bool>,
 }
 
 impl SingleSignOn {
@@ -37,6 +39,10 @@ impl SingleSignOn {
             return Err(invalid("OIDC_CLIENT_ID", "set together with OIDC_ISSUER"));
         }
 
+        let trusts_email = match var("OIDC_TRUST_EMAIL").as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|_| invalid("OIDC_TRUST_EMAIL", "true or false"))?),
+        };
         let groups: Option<_> =
             var("OIDC_GROUPS").split(',').filter(|rule| !rule.trim().is_empty()).map(group_rule).collect();
         Ok(Some(Self {
@@ -48,6 +54,7 @@ impl SingleSignOn {
             groups: groups
                 .ok_or_else(|| invalid("OIDC_GROUPS", "rules such as GROUP=TEAM:developer, separated by commas"))?,
             ca_cert: var("OIDC_CA_CERT"),
+            trusts_email,
         }))
     }
 }

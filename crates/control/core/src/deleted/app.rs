@@ -59,13 +59,13 @@ pub(super) async fn purge_leftovers(sql: &mut PgConnection, app: &App) -> Result
 }
 
 /// Emits the same final event as the worker's deletion, for which clients wait.
-pub(super) async fn hide_app(change: &mut Change, app: &App) -> Result<()> {
+pub(super) async fn hide_app(api: &ApiState, change: &mut Change, app: &App) -> Result<()> {
     let id = app.uuid()?;
     let mut parts = Parts {
         current_release: app.release_id.clone(),
         releases: Vec::new(),
         formation: settled_formation(change.sql(), app).await?,
-        routes: undelete::remove_all(change, app).await?,
+        routes: undelete::remove_all(api, change, app).await?,
         schedules: store::schedule::of_app(change.sql(), id).await?,
         attachments: attachments::settle(change.sql(), app).await?,
     };

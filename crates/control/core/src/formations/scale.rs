@@ -5,9 +5,11 @@ use flynn_store::{Change, Error, HasUuid, NewEvent, Op, Result, invalid};
 use flynn_types::controller::{
     App, EventType, Formation, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };
+use flynn_types::team::TeamLimit;
 
 use crate::auth::Caller;
 use crate::config::Config;
+use crate::limits::LimitCheck;
 use crate::quota::{self, Demand};
 
 /// The requested changes; `None` keeps the current value.
@@ -53,8 +55,22 @@ pub(super) fn check(config: &Config, update: &FormationUpdate, release: &Release
     Ok(())
 }
 
-/// Fails if the app's team has no room for the jobs that the update adds.
-pub(super) async fn check_quota(
+/// Like [`apply`], but fails if the app's team has no room for the jobs that the update adds.
+pub(super) async fn apply_within_quota(
+    change: &mut Change,
+    caller: &Caller,
+    app: &App,
+    release: &Release,
+    update: FormationUpdate,
+) -> Result<ScaleRequest> {
+    check_quota(change, caller, app, release, &update).await?;
+    let limits = LimitCheck::of_app(change.sql(), caller, app, &[TeamLimit::Disk]).await?;
+    let request = apply(change, app, release, update).await?;
+    limits.finish(change.sql()).await?;
+    Ok(request)
+}
+
+async fn check_quota(
     change: &mut Change,
     caller: &Caller,
     app: &App,
@@ -70,12 +86,7 @@ pub(super) async fn check_quota(
 }
 
 /// Cancels older requests, records the new one, and changes the formation, merging it with what is there.
-pub(super) async fn apply(
-    change: &mut Change,
-    app: &App,
-    release: &Release,
-    update: FormationUpdate,
-) -> Result<ScaleRequest> {
+async fn apply(change: &mut Change, app: &App, release: &Release, update: FormationUpdate) -> Result<ScaleRequest> {
     let app_id = app.uuid()?;
     let release_id = release.uuid()?;
     let old = store::formation::find(change.sql(), app_id, release_id).await?.map(|stored| stored.formation);

@@ -5,6 +5,7 @@ use flynn_store::{AppUuid, ArtifactUuid, Change, Error, HasUuid as _, NewEvent, 
 use flynn_types::access::Action;
 use flynn_types::controller::{App, EventType, Release};
 use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::team::TeamLimit;
 use uuid::Uuid;
 
 use super::current::make_current;
@@ -12,6 +13,7 @@ use super::privileges::Granted;
 use super::{access, pending, rules, services};
 use crate::app_data::AppData;
 use crate::auth::Caller;
+use crate::limits::LimitCheck;
 use crate::state::ApiState;
 use crate::{artifacts, audit, go_stacks, history};
 
@@ -57,12 +59,20 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
     audit::describe(access::describe(&present, &data.add_to(release.clone())));
     check(&release, current.as_ref())?;
 
+    // An interim user's password in a stored release would be of no use to a backup.
+    let sent = release.clone();
+    let release = data.with_present_passwords(release);
+    if release != sent {
+        audit::with(|draft| draft.is_harmless = false);
+    }
+
     let new_services = services::added(&release, current.as_ref());
     if caller.is_bound_by_teams() || !options.is_restored {
         let granted = Granted::to(&app, current.as_ref());
         for (kind, process) in &release.processes {
             granted.check(&format!("processes.{kind}."), process)?;
         }
+        services::check_size(api, change.sql(), &app, &new_services).await?;
         services::check(change.sql(), &app, &new_services).await?;
         services::check_routes(change.sql(), &app, &new_services).await?;
     }
@@ -73,8 +83,11 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
         return Err(invalid("artifacts", format!("name no artifact: {unknown}")));
     }
 
+    let counted: &[_] = if new_services.is_empty() { &[] } else { &[TeamLimit::Services] };
+    let limits = LimitCheck::of_app(change.sql(), caller, &app, counted).await?;
     let inserted = store::release::insert(change.sql(), id, app_id, &release, &artifacts).await;
     inserted.map_err(|err| explain_insert_error(err, id))?;
+    limits.finish(change.sql()).await?;
     history::catch_up(change.sql(), &app).await?;
     if !options.description.is_empty() {
         store::history::set_description(change.sql(), id, &options.description).await?;
@@ -94,16 +107,22 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
 pub async fn renew_stopped_as(change: &mut Change, app: &App, base: Release, description: &str) -> Result<Release> {
     // With its own copy of the variables, which a controller of an earlier version needs.
     let release = AppData::of(change.sql(), app).await?.add_to(base);
+    let created = store_copy(change, app, &release, description).await?;
+    make_current(change, app, &created).await?;
+    Ok(created)
+}
+
+/// Stores a release of the app under a new id. The caller holds the app's lock. No rule is checked.
+pub async fn store_copy(change: &mut Change, app: &App, release: &Release, description: &str) -> Result<Release> {
     let artifacts = release.artifact_ids.iter().map(|id| ArtifactUuid::parse(id)).collect::<Result<Vec<_>>>()?;
 
     let id = ReleaseUuid(Uuid::new_v4());
-    store::release::insert(change.sql(), id, app.uuid()?, &release, &artifacts).await?;
+    store::release::insert(change.sql(), id, app.uuid()?, release, &artifacts).await?;
     history::catch_up(change.sql(), app).await?;
     store::history::set_description(change.sql(), id, description).await?;
 
     let created = store::release::get(change.sql(), id).await?;
     change.emit(NewEvent::new(EventType::Release, id, &created).app(app.uuid()?));
-    make_current(change, app, &created).await?;
     Ok(created)
 }
 

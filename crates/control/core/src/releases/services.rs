@@ -1,11 +1,21 @@
 //! A service's name belongs to the first app that declares it: its instances receive that app's requests.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use flynn_store as store;
 use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::controller::{App, Release};
 use sqlx::PgConnection;
+
+use crate::domain::MAX_LABEL_LEN;
+use crate::state::ApiState;
+
+/// Below the limit of a document in discovery, which has the owners of all services.
+pub const MAX_SERVICE_LIST_BYTES: usize = 480 << 10;
+/// The bytes that a service with one owner takes there beside the two names.
+const ENTRY_BYTES: usize = 52;
+const MAX_SERVICES_PER_APP: usize = 200;
 
 /// Returns the services that `current` lacks, each with a process type that declares it.
 pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTreeMap<&'a str, &'a str> {
@@ -18,6 +28,43 @@ pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTre
 fn declared(release: &Release) -> BTreeMap<&str, &str> {
     let ports = release.processes.iter().flat_map(|(kind, process)| process.ports.iter().map(move |port| (kind, port)));
     ports.filter_map(|(kind, port)| Some((port.service.as_ref()?.name.as_str(), kind.as_str()))).collect()
+}
+
+/// Fails if the new services would take too much of the list that protects those of all apps.
+pub(super) async fn check_size(
+    api: &ApiState,
+    sql: &mut PgConnection,
+    app: &App,
+    services: &BTreeMap<&str, &str>,
+) -> Result<()> {
+    if services.is_empty() || app.is_system() {
+        return Ok(());
+    }
+
+    let existing = store::release::services_of(sql, app.uuid()?).await?;
+    let own_prefix = format!("{}-", app.service_prefix());
+    let mut count = existing.len();
+    let mut bytes = api.service_list_bytes.load(Ordering::Relaxed);
+    for (service, kind) in services.iter().filter(|(service, _)| !existing.contains(**service)) {
+        count += 1;
+        bytes += service.len() + app.name.len() + ENTRY_BYTES;
+
+        // The name of an app may itself have 63 characters, and it begins the names that a push chooses.
+        let reason = if service.strip_prefix(&own_prefix).unwrap_or(service).len() > MAX_LABEL_LEN {
+            format!("must name a service with at most {MAX_LABEL_LEN} characters")
+        } else if count > MAX_SERVICES_PER_APP {
+            format!(
+                "would give the app more than {MAX_SERVICES_PER_APP} services: `flynn release delete` frees those of old releases"
+            )
+        } else if bytes > MAX_SERVICE_LIST_BYTES {
+            "would add a service, but the cluster has as many as it can protect: delete unused apps or releases"
+                .to_owned()
+        } else {
+            continue;
+        };
+        return Err(invalid(&format!("processes.{kind}.ports"), reason));
+    }
+    Ok(())
 }
 
 /// Fails if one of the services belongs to other apps only. Others wait with their check until the transaction ends.

@@ -4,6 +4,7 @@ use chrono::TimeDelta;
 use flynn_store as store;
 use flynn_store::deleted::NewDeleted;
 use flynn_store::{AppUuid, Error, Result};
+use flynn_types::access::Action;
 use flynn_types::controller::{EventType, Provider, Resource};
 use flynn_types::engine::TenantId;
 use sqlx::PgConnection;
@@ -11,9 +12,10 @@ use uuid::Uuid;
 
 use super::providers::{self, delete_at_provider, provider_error};
 use super::records::emit;
-use crate::operations;
+use crate::auth::Caller;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
+use crate::{audit, operations};
 
 pub(crate) const KEPT_FOR: TimeDelta = TimeDelta::days(7);
 
@@ -34,11 +36,22 @@ pub(crate) async fn keep_resource(
     .await
 }
 
-/// Deletes a resource. A database in a server of this cluster keeps its data for a week.
-pub async fn deprovision(api: &ApiState, guard: PlatformGuard, provider: &str, id: &str) -> Result<Resource> {
+/// Deletes a resource. A database in a server of this cluster keeps its data for a week. Any other is destroyed at once, which
+/// needs the action `delete`.
+pub async fn deprovision(
+    api: &ApiState,
+    caller: &Caller,
+    guard: PlatformGuard,
+    provider: &str,
+    id: &str,
+) -> Result<Resource> {
     let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, provider).await?;
     let resource = store::resource::get(&mut sql, store::parse_uuid(id)?).await?;
+    if !providers::is_in_our_server(&provider, &resource) {
+        caller.require_on_resource(&mut sql, Action::Delete, store::parse_uuid(id)?).await?;
+    }
+    audit::describe(format!("Delete the {} resource {id}", provider.name));
     operations::check_not_held(&mut sql, &resource.id).await?;
     for app in &resource.apps {
         match store::app::get(&mut sql, app).await {

@@ -9,10 +9,11 @@ use flynn_types::error::{ApiError, ErrorCode};
 use uuid::Uuid;
 
 use crate::app_data::attachments;
+use crate::app_data::owner::{Owner, replace_credential};
 use crate::auth::Caller;
-use crate::operations;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
+use crate::{audit, operations};
 
 const DATABASE_URL: &str = "DATABASE_URL";
 
@@ -39,7 +40,7 @@ pub(super) fn check_one_team(caller: &Caller, apps: &[OwnedApp]) -> Result<()> {
 }
 
 /// Emits one event for each app, or a single one if there are no apps.
-pub(crate) fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
+pub fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
     let event = || NewEvent::new(kind, &resource.id, resource);
     if apps.is_empty() {
         change.emit(event());
@@ -79,17 +80,38 @@ pub(super) async fn save(
 }
 
 /// Records a resource that is already provisioned, for example in another cluster.
-pub async fn record(api: &ApiState, provider: &str, id: &str, input: Resource) -> Result<Resource> {
+pub async fn record(api: &ApiState, provider: &str, id: &str, mut input: Resource) -> Result<Resource> {
     if input.external_id.is_empty() {
         return Err(invalid("external_id", "must not be empty"));
     }
     let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), provider).await?;
     let apps = lock_apps(&mut change, &input.apps).await?;
+    keep_rotated_password(&mut change, &provider, id, &mut input).await?;
     let stored = save(&mut change, store::parse_uuid(id)?, &provider, &input, &apps, "").await?;
     change.commit().await?;
     api.wakeups.instances.wake();
     Ok(stored)
+}
+
+/// The record of a backup may have a password that was rotated since. The resource keeps its last one, also after a purge.
+async fn keep_rotated_password(change: &mut Change, provider: &Provider, id: &str, saved: &mut Resource) -> Result<()> {
+    let retired = store::credentials::lock(change.sql(), id).await?.retired;
+    if retired.is_empty() {
+        return Ok(());
+    }
+
+    let id = store::parse_uuid(id)?;
+    let last = match store::resource::get_deleted(change.sql(), id).await? {
+        Some(deleted) => deleted,
+        None => store::resource::get(change.sql(), id).await?,
+    };
+    if let Some(owner) = Owner::of(&provider.name, &last) {
+        for password in &retired {
+            replace_credential(saved, password, owner.password);
+        }
+    }
+    Ok(())
 }
 
 /// Records a copy that is to replace a resource, without attaching it. The caller holds the app's lock.
@@ -153,8 +175,18 @@ pub async fn attach(
     let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), provider).await?;
     let id = store::parse_uuid(id)?;
+
+    // A move of either app must not come between the comparison of their teams and the commit.
+    let mut ids = store::resource::get(change.sql(), id).await?.apps;
+    ids.push(app.id.clone());
+    ids.sort();
+    lock_apps(&mut change, &ids).await?;
+
+    audit::describe(format!("Change the attachment of the resource {id}"));
     if !store::resource::get(change.sql(), id).await?.apps.contains(&app.id) {
         let mut owners = caller.require_on_resource(change.sql(), Action::Deploy, id).await?;
+        let origin: String = owners.first().map(|owner| format!(" of {}", owner.app.name)).unwrap_or_default();
+        audit::describe(format!("Attach the resource {id}{origin} to {}", app.name));
         owners.push(store::access::get(change.sql(), app.uuid()?).await?);
         check_one_team(caller, &owners)?;
     }
@@ -178,6 +210,7 @@ pub async fn detach(api: &ApiState, guard: PlatformGuard, app: &App, provider: &
     let app = &store::app::lock(change.sql(), &app.id).await?;
     operations::check_not_held(change.sql(), &app.id).await?;
     guard.check_resource_removal(change.sql(), app, &resource).await?;
+    audit::describe(format!("Detach the resource {id} from {}", app.name));
     if !store::resource::detach(change.sql(), id, Some(app.uuid()?)).await? {
         return Err(Error::NotFound);
     }

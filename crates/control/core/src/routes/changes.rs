@@ -4,10 +4,12 @@ use flynn_store as store;
 use flynn_store::{Change, Error, Result, invalid};
 use flynn_types::controller::{App, EventType};
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::team::TeamLimit;
 
 use super::lookup::{address, event, find, parent_ref, with_presented_certificate};
 use super::{certificate, ownership, rules};
 use crate::auth::Caller;
+use crate::limits::LimitCheck;
 use crate::platform_guard::PlatformGuard;
 use crate::state::ApiState;
 use crate::{audit, domain, managed_certificates};
@@ -39,8 +41,10 @@ pub async fn insert(
     rules::check_names(&mut route, None)?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;
+    let mut limits = LimitCheck::default();
     if let Some(caller) = caller {
         ownership::check(api, change.sql(), caller, app, &route, None).await?;
+        limits = LimitCheck::of_app(change.sql(), caller, app, &[TeamLimit::Routes, TeamLimit::TcpPorts]).await?;
         audit::describe(format!("Create the route {}", address(&route)));
     }
 
@@ -58,6 +62,8 @@ pub async fn insert(
     } else if let Some((cert, key)) = &pair {
         store::route::link(change.sql(), id, cert, key).await?;
     }
+
+    limits.finish(change.sql()).await?;
 
     let created = store::route::get(change.sql(), route.kind, id).await?;
     change.emit(event(EventType::Route, &created));

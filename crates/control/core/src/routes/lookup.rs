@@ -12,7 +12,7 @@ pub fn parent_ref(app: &App) -> String {
     format!("controller/apps/{}", app.id)
 }
 
-pub(super) fn address(route: &Route) -> String {
+pub fn address(route: &Route) -> String {
     match route.kind {
         RouteKind::Http => format!("{}{}", route.domain, route.path),
         RouteKind::Tcp => format!("of the TCP port {}", route.port),

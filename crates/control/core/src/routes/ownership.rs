@@ -2,14 +2,17 @@
 
 use flynn_store as store;
 use flynn_store::access::OwnedApp;
+use flynn_store::team_domain::Reservation;
 use flynn_store::{HasUuid as _, Result, forbidden};
 use flynn_types::access::Action;
 use flynn_types::controller::App;
 use flynn_types::error::ApiError;
+use flynn_types::network::TCP_ROUTE_PORTS;
 use flynn_types::router::{Route, RouteKind};
 use sqlx::PgConnection;
 
-use super::{own, rules};
+use super::{own, reserved, rules};
+use crate::audit;
 use crate::auth::Caller;
 use crate::state::ApiState;
 
@@ -28,24 +31,44 @@ pub(super) async fn check(
     if moves && !app.is_system() && own::is_served_at(api, sql, &route.domain).await? {
         return Err(forbidden(&format!("{} is the address at which people log in", route.domain)));
     }
-    if caller.is_admin() {
-        return Ok(());
+    let takes_port = route.kind == RouteKind::Tcp && route.port != 0 && old.is_none_or(|old| old.port != route.port);
+    if takes_port && !TCP_ROUTE_PORTS.contains(&route.port) && !caller.is_admin() {
+        return Err(forbidden(&format!(
+            "TCP routes have the ports {} to {}; only a cluster administrator can give a route another port",
+            TCP_ROUTE_PORTS.start(),
+            TCP_ROUTE_PORTS.end()
+        )));
     }
 
     let own = store::access::get(sql, app.uuid()?).await?;
-    if moves {
+    if moves && !caller.is_admin() {
         // An import skips a route that exists, which it recognises by this error.
         if store::route::has_http(sql, &route.domain, route.port, &route.path, None).await? {
             return Err(ApiError::conflict("Duplicate route").into());
         }
+        if let Some(Reservation { domain, team }) = reserved::of_other_team(api, sql, route, &own.team).await? {
+            return Err(forbidden(&format!("{domain} is reserved for the team {team}, with all names below it")));
+        }
+    }
+    // An administrator may share everything, so the owners only get entries of the audit log. Finding them reads all routes,
+    // which is too slow for each of the thousands of domains that a restore adds.
+    if moves && (!caller.is_admin() || route.path != "/") {
         let owners = store::access::of_domain(sql, &route.domain).await?;
         check_owners(sql, caller, &own, &owners, &format!("the domain {}", route.domain)).await?;
     }
-    if old.is_none_or(|old| old.service != route.service) {
+    if moves && route.path != "/" {
+        let owners = store::access::of_path(sql, &route.domain, &route.path).await?;
+        check_owners(sql, caller, &own, &owners, &format!("the path {}", route.path)).await?;
+    }
+    let is_own_service = caller.is_admin() && route.service.starts_with(&format!("{}-", app.service_prefix()));
+    if !is_own_service && old.is_none_or(|old| old.service != route.service) {
         let owners = store::access::of_service(sql, &route.service).await?;
         if owners.iter().all(|owner| owner.id != own.id) {
             check_owners(sql, caller, &own, &owners, &format!("the service {}", route.service)).await?;
         }
+    }
+    if caller.is_admin() {
+        return Ok(());
     }
 
     let managed = &route.managed_certificate_domain;
@@ -64,6 +87,10 @@ async fn check_owners(
     object: &str,
 ) -> Result<()> {
     for owner in owners.iter().filter(|owner| owner.id != own.id) {
+        if caller.is_admin() {
+            audit::touches_app(owner);
+            continue;
+        }
         if owner.team != own.team || !caller.may(Action::Read, owner) {
             let other = if owner.app.is_system() { "the platform" } else { "another app" };
             return Err(forbidden(&format!("{object} belongs to {other}; only a cluster administrator can share it")));

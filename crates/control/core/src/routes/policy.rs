@@ -4,21 +4,34 @@ use std::net::IpAddr;
 
 use flynn_store as store;
 use flynn_store::{Change, Result, invalid};
+use flynn_types::access::HIDDEN;
 use flynn_types::controller::{App, EventType};
 use flynn_types::router::{Route, RouteKind, RoutePolicy};
 use ipnet::IpNet;
 use url::Url;
 
-use super::lookup::{event, find};
+use super::lookup::{address, event, find};
+use crate::audit;
 use crate::state::ApiState;
 
 /// For users and for networks. The router searches these lists for each request.
 const MAX_ENTRIES: usize = 1000;
 
-pub async fn replace_policy(api: &ApiState, app: &App, route_id: &str, policy: RoutePolicy) -> Result<()> {
+pub async fn replace_policy(api: &ApiState, app: &App, route_id: &str, mut policy: RoutePolicy) -> Result<()> {
     let mut change = api.change().await?;
     store::route::lock_all(change.sql()).await?;
     let route = find(change.sql(), app, "http", route_id).await?;
+    audit::describe(format!("Change the policy of the route {}", address(&route)));
+
+    // A client that has asked for no secrets sends the users back without their hashes.
+    let stored = store::route_policy::list(change.sql(), None, Some(store::parse_uuid(&route.id)?)).await?;
+    let stored_users = stored.into_values().next().unwrap_or_default().users;
+    for user in &mut policy.users {
+        if let Some(name) = user.strip_suffix(&format!("{HIDDEN}:{HIDDEN}")) {
+            let found = stored_users.iter().find(|stored| stored.starts_with(name));
+            *user = found.cloned().ok_or_else(|| invalid("users", "must have the password of each new user"))?;
+        }
+    }
     set_policy(&mut change, app, &route, policy).await?;
     // Routers read the policy again after each event of its route.
     change.emit(event(EventType::Route, &route));

@@ -6,6 +6,7 @@ use flynn_store::{Change, Error, Result, invalid};
 use flynn_types::controller::App;
 use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::network::TCP_ROUTE_PORTS;
 use flynn_types::router::{Route, RouteKind};
 use serde_json::json;
 use uuid::Uuid;
@@ -13,8 +14,6 @@ use uuid::Uuid;
 use crate::config::{Ports, vars};
 use crate::domain;
 
-/// Ports that are allocated to TCP routes.
-const TCP_POOL: std::ops::RangeInclusive<u16> = 3000..=3500;
 /// Ports that hosts and routers always listen on.
 const RESERVED: [u16; 8] = [22, 53, 80, 443, 1111, 1113, 5000, 5002];
 
@@ -116,7 +115,7 @@ pub(super) async fn check_new(
     has_certificate: bool,
 ) -> Result<()> {
     if route.kind == RouteKind::Tcp && route.port == 0 {
-        let free = store::route::free_tcp_port(change.sql(), TCP_POOL).await?;
+        let free = store::route::free_tcp_port(change.sql(), TCP_ROUTE_PORTS).await?;
         route.port = free.ok_or_else(|| conflict(route, "No TCP ports available"))?;
     }
     check(change, ports, route, None, has_certificate).await

@@ -1,7 +1,7 @@
 //! Takes the routes of a deleted app away, and puts back those that no other app has taken since.
 
 use flynn_store as store;
-use flynn_store::{Change, Error, Result, invalid};
+use flynn_store::{Change, Error, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, EventType};
 use flynn_types::error::ApiError;
 use flynn_types::router::{Route, RouteKind, RoutePolicy};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::insert;
 use super::lookup::{address, event, parent_ref};
-use super::own;
+use super::{own, reserved};
 use crate::state::ApiState;
 
 #[derive(Serialize, Deserialize)]
@@ -18,11 +18,15 @@ pub(crate) struct RemovedRoute {
     policy: RoutePolicy,
     /// The ids of the apps that shared its domain, by a path or a wildcard.
     neighbours: Vec<String>,
+    /// A cluster administrator had let the route use the domain or the service of another team.
+    #[serde(default)]
+    crossed_teams: bool,
 }
 
 /// Returns the other apps that serve a route's domain.
 async fn neighbours(change: &mut Change, app: &App, route: &Route) -> Result<Vec<String>> {
-    let owners = store::access::of_domain(change.sql(), &route.domain).await?;
+    let mut owners = store::access::of_domain(change.sql(), &route.domain).await?;
+    owners.extend(store::access::of_path(change.sql(), &route.domain, &route.path).await?);
     Ok(owners
         .into_iter()
         .map(|owner| owner.app.id)
@@ -30,8 +34,26 @@ async fn neighbours(change: &mut Change, app: &App, route: &Route) -> Result<Vec
         .collect())
 }
 
+/// Whether the route uses a domain or a service of another team than the app's.
+async fn crosses_teams(api: &ApiState, change: &mut Change, app: &App, route: &Route) -> Result<bool> {
+    let sql = change.sql();
+    let own = store::access::get(sql, app.uuid()?).await?;
+
+    let mut owners = store::access::of_service(sql, &route.service).await?;
+    if owners.iter().any(|owner| owner.id == own.id) {
+        owners.clear();
+    }
+    if route.kind == RouteKind::Http {
+        owners.extend(store::access::of_domain(sql, &route.domain).await?);
+        owners.extend(store::access::of_path(sql, &route.domain, &route.path).await?);
+    }
+
+    let is_reserved = reserved::of_other_team(api, sql, route, &own.team).await?.is_some();
+    Ok(is_reserved || owners.iter().any(|owner| owner.team != own.team))
+}
+
 /// Returns the routes in the order in which they can be created again.
-pub(crate) async fn remove_all(change: &mut Change, app: &App) -> Result<Vec<RemovedRoute>> {
+pub(crate) async fn remove_all(api: &ApiState, change: &mut Change, app: &App) -> Result<Vec<RemovedRoute>> {
     store::route::lock_all(change.sql()).await?;
     let mut policies = store::route_policy::list(change.sql(), Some(&parent_ref(app)), None).await?;
     let mut routes = store::route::list(change.sql(), Some(&parent_ref(app))).await?;
@@ -48,7 +70,8 @@ pub(crate) async fn remove_all(change: &mut Change, app: &App) -> Result<Vec<Rem
     let mut removed = Vec::new();
     for route in routes {
         let policy = policies.remove(&route.id).unwrap_or_default();
-        removed.push(RemovedRoute { neighbours: neighbours(change, app, &route).await?, route, policy });
+        let crossed_teams = crosses_teams(api, change, app, &route).await?;
+        removed.push(RemovedRoute { neighbours: neighbours(change, app, &route).await?, crossed_teams, route, policy });
     }
     Ok(removed)
 }
@@ -75,6 +98,10 @@ async fn create(api: &ApiState, change: &mut Change, app: &App, removed: Removed
     let is_taken = neighbours(change, app, &removed.route).await?.iter().any(|id| !removed.neighbours.contains(id));
     if is_taken || own::is_served_at(api, change.sql(), &removed.route.domain).await? {
         return Err(ApiError::conflict("another app has that domain now").into());
+    }
+
+    if !removed.crossed_teams && crosses_teams(api, change, app, &removed.route).await? {
+        return Err(ApiError::conflict("its domain or its service belongs to another team now").into());
     }
 
     let drains = Some(removed.route.drain_backends);

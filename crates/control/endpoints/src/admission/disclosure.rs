@@ -3,28 +3,51 @@
 use std::collections::BTreeSet;
 
 use axum::body::{Body, HttpBody as _};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use flynn_core::auth::secrets::{self, Clearance};
 use flynn_core::auth::{Caller, Component, Permission};
 use flynn_core::{ApiState, audit};
 use flynn_store::Result;
+use flynn_types::access::{ONLY_PREFIX, SECRETS_HEADER};
 use flynn_types::error::{ApiError, with_causes};
 use tracing::warn;
 
 use crate::openapi::Operation;
 
+/// The secrets that a request asks for.
+#[derive(PartialEq, Eq)]
+pub(super) enum Selection {
+    All,
+    /// The response looks as it does to a viewer.
+    Hidden,
+    /// Only the variables with these names.
+    Only(Vec<String>),
+}
+
+impl Selection {
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        let choice =
+            headers.get(SECRETS_HEADER).map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
+        match choice.strip_prefix(ONLY_PREFIX) {
+            Some(names) => Self::Only(names.split_terminator(',').map(str::to_owned).collect()),
+            None if choice == "hidden" => Self::Hidden,
+            None => Self::All,
+        }
+    }
+}
+
 pub(super) async fn review(
     api: &ApiState,
     caller: &Caller,
     operation: &Operation,
-    wants_secrets: bool,
+    selection: &Selection,
     response: Response,
 ) -> Result<Response> {
     let (may_reveal, is_harmless) = audit::with(|draft| (draft.may_reveal == Some(true), draft.is_harmless));
     let clearance = match caller.component() {
         _ if is_harmless => return Ok(response),
-        _ if !wants_secrets => Clearance::Nothing,
+        _ if *selection == Selection::Hidden => Clearance::Nothing,
         Some(Component::Router | Component::Worker | Component::Scheduler) => return Ok(response),
         Some(Component::Status) => Clearance::Nothing,
         None if caller.is_admin() => Clearance::Everything,
@@ -37,7 +60,8 @@ pub(super) async fn review(
     let (response, revealed) = if is_stream && operation.permission == Permission::Cluster {
         (response, BTreeSet::from([format!("the secrets in {}", operation.path)]))
     } else if is_json {
-        hide_in_body(response, clearance).await?
+        let only = if let Selection::Only(names) = selection { Some(names.as_slice()) } else { None };
+        hide_in_body(response, clearance, only).await?
     } else {
         return Ok(response);
     };
@@ -54,15 +78,19 @@ pub(super) async fn review(
     Ok(response)
 }
 
-async fn hide_in_body(response: Response, clearance: Clearance) -> Result<(Response, BTreeSet<String>)> {
+async fn hide_in_body(
+    response: Response,
+    clearance: Clearance,
+    only: Option<&[String]>,
+) -> Result<(Response, BTreeSet<String>)> {
     let (mut parts, body) = response.into_parts();
     let mut bytes = axum::body::to_bytes(body, usize::MAX).await.map_err(|err| ApiError::internal(err.to_string()))?;
 
     let mut revealed = BTreeSet::new();
     if secrets::may_be_in(&String::from_utf8_lossy(&bytes)) {
         let mut document = serde_json::from_slice(&bytes).map_err(|err| ApiError::internal(err.to_string()))?;
-        revealed = secrets::hide(&mut document, clearance);
-        if clearance != Clearance::Everything {
+        revealed = secrets::hide_except(&mut document, clearance, only);
+        if clearance != Clearance::Everything || only.is_some() {
             bytes = document.to_string().into();
             parts.headers.remove(header::CONTENT_LENGTH);
         }

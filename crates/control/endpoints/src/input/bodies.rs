@@ -15,7 +15,8 @@ use flynn_types::notification::{NewChannel, NotificationSettings};
 use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
 use flynn_types::router::{Route, RoutePolicy};
-use flynn_types::source::{BuildProgress, RepositorySettings, Source};
+use flynn_types::source::{BuildProgress, HostKey, RepositorySettings, Source};
+use flynn_types::team::NewLimit;
 
 use super::schema::{Field, Kind};
 use super::{RequestBody, Rule};
@@ -260,6 +261,8 @@ bodies! {
         ("release", SHORT), ("error", LONG),
     ];
     RepositorySettings: [], [("url", URL), ("branch", SHORT), ("known_hosts", Kind::Text(8 << 10))];
+    HostKey: [], [("host", SHORT), ("algorithm", SHORT), ("public", Kind::Text(8 << 10)), ("fingerprint", SHORT)];
+    NewLimit: [], [("limit", COUNT)];
     MoveTarget: [], [("dedicated", BOOL), ("memory_bytes", COUNT)];
     EnvFile: [], [("text", Kind::Text(1 << 20))];
     NewChannel: [], [("kind", SHORT), ("target", URL), ("team", SHORT), ("topics", NAMES)];

@@ -3,15 +3,17 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use flynn_core::auth::{Authorized, Caller, Permission};
+use flynn_core::limits::{self, LimitCheck};
 use flynn_core::quota::{self, Demand};
-use flynn_core::{ApiState, audit};
-use flynn_endpoints::{Endpoints, Input, NewRole};
+use flynn_core::{ApiState, audit, network, sharing};
+use flynn_endpoints::{Endpoints, Input, NewRole, QueryInput};
 use flynn_store as store;
 use flynn_store::access::OwnedApp;
 use flynn_store::grant::Target;
 use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::access::{Action, AppAccess, AppAccessChange, Role};
 use flynn_types::controller::App;
+use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 
 use super::users::set_role;
@@ -23,6 +25,7 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/apps/{app}/access", Permission::App(Action::Read), "The team of an app, and who has a role for it", read)
         .post("/apps/{app}/access", MANAGE, "Move an app to another team, or change its protection", update)
+        .parameter::<bool>("force", "Lets a cluster administrator move an app that shares something with other teams")
         .request::<AppAccessChange>()
         .put("/apps/{app}/access/{email}", MANAGE, "Give a person a role for an app", add)
         .request::<NewRole>()
@@ -43,10 +46,17 @@ async fn read(State(api): State<ApiState>, Authorized(app): Authorized) -> Resul
     Ok(Json(AppAccess { team: owned.team, is_protected: owned.is_protected, grants }))
 }
 
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct MoveOptions {
+    force: bool,
+}
+
 async fn update(
     State(api): State<ApiState>,
     caller: Caller,
     Authorized(app): Authorized,
+    QueryInput(options): QueryInput<MoveOptions>,
     Input(input): Input<AppAccessChange>,
 ) -> Result<()> {
     check_is_ordinary(&app)?;
@@ -58,7 +68,7 @@ async fn update(
     let is_protected = input.is_protected.unwrap_or(old.is_protected);
 
     if team != old.team {
-        move_app(sql, &caller, &old, &team).await?;
+        move_app(&api, sql, &caller, &old, &team, options.force).await?;
     }
     store::access::update(sql, old.id, &team, is_protected).await?;
     audit::describe(match (team != old.team, is_protected != old.is_protected, is_protected) {
@@ -72,20 +82,53 @@ async fn update(
 }
 
 /// Needs an admin of both teams.
-async fn move_app(sql: &mut PgConnection, caller: &Caller, old: &OwnedApp, team: &str) -> Result<()> {
+async fn move_app(
+    api: &ApiState,
+    sql: &mut PgConnection,
+    caller: &Caller,
+    old: &OwnedApp,
+    team: &str,
+    is_forced: bool,
+) -> Result<()> {
     for name in [&old.team, team] {
         caller.require_in_team(sql, Role::Admin, name).await.map_err(|err| err.naming("team", name))?;
+    }
+
+    store::route::lock_all(sql).await?;
+    if is_forced {
+        caller.require_admin()?;
+    } else {
+        check_shares_nothing(api, sql, old, team).await?;
     }
     store::invitation::delete_of_app(sql, old.id).await?;
 
     store::team::lock(sql, team).await?;
+    let limits = LimitCheck::begin(sql, caller, team, &limits::OF_APP).await?;
     let before = Demand::of_usage(store::team::usage(sql, team).await?);
     store::access::update(sql, old.id, team, old.is_protected).await?;
     if caller.is_bound_by_teams() {
         let growth = Demand::of_usage(store::team::usage(sql, team).await?).beyond(before);
         quota::compare(team, store::team::quota(sql, team).await?, before, growth)?;
     }
-    Ok(())
+    limits.finish(sql).await?;
+
+    let moved = OwnedApp { team: team.to_owned(), ..old.clone() };
+    audit::touches_app(&moved);
+    network::remove_foreign_links(api, sql, &moved, true).await
+}
+
+async fn check_shares_nothing(api: &ApiState, sql: &mut PgConnection, old: &OwnedApp, team: &str) -> Result<()> {
+    let lines = sharing::outside_of(api, sql, old, team).await?;
+    if lines.is_empty() {
+        return Ok(());
+    }
+
+    let text = format!(
+        "{} shares these with apps or people outside of the team {team}. End each, or ask a cluster administrator to add --force:\n  {}",
+        old.app.name,
+        lines.join("\n  ")
+    );
+    Err(ApiError::conflict(text).into())
 }
 
 async fn add(

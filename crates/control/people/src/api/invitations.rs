@@ -10,11 +10,12 @@ use flynn_store as store;
 use flynn_store::grant::Target;
 use flynn_store::{Error, Result, invalid};
 use flynn_types::access::{Action, Invitation, Role};
+use flynn_types::account::SentInvitation;
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
 
 use super::{app_access, users};
-use crate::email;
+use crate::{email, mail};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -43,7 +44,7 @@ async fn create(
     State(api): State<ApiState>,
     caller: Caller,
     Input(mut new): Input<Invitation>,
-) -> Result<Json<Invitation>> {
+) -> Result<Json<SentInvitation>> {
     caller.require_unlimited("invite people")?;
     let mut change = api.change().await?;
     let target = target(change.sql(), &caller, &new).await?;
@@ -55,7 +56,10 @@ async fn create(
     }
 
     if new.is_reset {
+        // A thief of the account must not get the time until the link is used.
         users::find(change.sql(), &new.email).await?;
+        store::user::revoke_credentials(change.sql(), &new.email).await?;
+        store::user::set_totp_key(change.sql(), &new.email, "").await?;
     } else if store::user::find(change.sql(), &new.email).await?.is_some() {
         let text = format!("{} has an account: `flynn team add` and `flynn access add` give it roles", new.email);
         return Err(ApiError::conflict(text).into());
@@ -69,7 +73,8 @@ async fn create(
     change.commit().await?;
 
     // Browsers send no fragment, so the secret reaches no log.
-    Ok(Json(Invitation { url: format!("https://{domain}/invitation#{}", secret.expose()), ..created }))
+    let created = Invitation { url: format!("https://{domain}/invitation#{}", secret.expose()), ..created };
+    mail::send_invitation(&api, created).await.map(Json)
 }
 
 /// Only an admin of the team or app can invite to it, so no invitation is above the inviter's role.
@@ -98,7 +103,7 @@ fn describe(invitation: &Invitation) -> String {
     if invitation.is_admin {
         format!("Invite {email} as a cluster administrator")
     } else if invitation.is_reset {
-        format!("Let {email} set a new password")
+        format!("End the password, the logins and the tokens of {email}, who gets a link for a new password")
     } else if invitation.team.is_empty() && invitation.app.is_empty() {
         format!("Invite {email} without a role")
     } else {

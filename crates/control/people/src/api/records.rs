@@ -34,7 +34,8 @@ async fn audit_log(
 ) -> Result<Json<Vec<AuditEntry>>> {
     caller.require_unlimited("read the audit log")?;
     let Query(filter) = filter.map_err(|err| invalid("", err.body_text()))?;
-    Ok(Json(store::audit::list(&mut *api.sql().await?, &filter, caller.member()).await?))
+    let closed_teams: Vec<_> = caller.unmet_rules.keys().map(String::as_str).collect();
+    Ok(Json(store::audit::list(&mut *api.sql().await?, &filter, caller.member(), &closed_teams).await?))
 }
 
 #[derive(Default, serde::Deserialize)]

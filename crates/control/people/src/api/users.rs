@@ -56,7 +56,7 @@ async fn identity(State(api): State<ApiState>, caller: Caller) -> Result<Json<Id
         identity.user = Some(find(&mut *api.sql().await?, email).await?);
     }
     if caller.api_token.is_some() {
-        identity.token = store::token::list(&mut *api.sql().await?, None, caller.api_token).await?.pop();
+        identity.token = store::token::list(&mut *api.sql().await?, &Default::default(), caller.api_token).await?.pop();
     }
     Ok(Json(identity))
 }

@@ -1,4 +1,4 @@
-//! A person changes their own password and second factor.
+//! A person changes their own password, second factor and recovery codes.
 
 use axum::extract::State;
 use axum::{Extension, Json};
@@ -35,6 +35,15 @@ async fn check_password(api: &ApiState, account: &Account, sent: Secret) -> Resu
     attempt.succeed(&mut *api.sql().await?).await
 }
 
+/// Checks the password, and the code of a person who has a second factor.
+pub(super) async fn check_password_and_code(api: &ApiState, account: &Account, form: Form) -> Result<()> {
+    check_password(api, account, form.password).await?;
+    if account.user.has_second_factor {
+        password::check_code(&mut *api.sql().await?, account, &form.code).await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn change_password(
     State(api): State<ApiState>,
     LoggedIn(account): LoggedIn,
@@ -46,7 +55,7 @@ pub(super) async fn change_password(
     let email = &account.user.email;
     let mut change = api.change().await?;
     store::user::set_password(change.sql(), email, &hash).await?;
-    let new_cookies = session::begin(change.sql(), email).await?;
+    let new_cookies = session::begin(change.sql(), email, false).await?;
     record(AuditKind::Change, email, "Change the password");
     change.commit().await?;
     Ok(new_cookies)
@@ -73,10 +82,33 @@ pub(super) async fn confirm_totp(
     State(api): State<ApiState>,
     LoggedIn(account): LoggedIn,
     Json(form): Json<Form>,
-) -> Result<NewCookies> {
+) -> Result<Json<Value>> {
+    // This request has no password, so it must not yield new recovery codes later on.
+    if account.user.has_second_factor {
+        return Err(ApiError::conflict("your second factor is on already").into());
+    }
     password::check_code(&mut *api.sql().await?, &account, &form.code).await?;
-    record(AuditKind::Change, &account.user.email, "Turn on the second factor");
-    Ok(NewCookies::default())
+    issue_recovery_codes(&api, &account, "Turn on the second factor").await
+}
+
+pub(super) async fn replace_recovery_codes(
+    State(api): State<ApiState>,
+    LoggedIn(account): LoggedIn,
+    Json(form): Json<Form>,
+) -> Result<Json<Value>> {
+    if !account.user.has_second_factor {
+        return Err(ApiError::conflict("recovery codes stand in for a second factor: turn that on first").into());
+    }
+    check_password_and_code(&api, &account, form).await?;
+    issue_recovery_codes(&api, &account, "Replace the recovery codes").await
+}
+
+async fn issue_recovery_codes(api: &ApiState, account: &Account, description: &str) -> Result<Json<Value>> {
+    let mut change = api.change().await?;
+    let codes = password::issue_recovery_codes(change.sql(), &account.user.email).await?;
+    record(AuditKind::Change, &account.user.email, description);
+    change.commit().await?;
+    Ok(Json(json!({ "recovery_codes": codes })))
 }
 
 pub(super) async fn disable_totp(

@@ -45,18 +45,20 @@ pub(super) async fn accept(State(api): State<ApiState>, Json(form): Json<Form>) 
 
     let mut change = api.change().await?;
     let sql = change.sql();
-    if invitation.is_reset {
-        // A thief of the account may have added either.
-        store::user::set_totp_key(sql, &email, "").await?;
-        store::user::set_sso_identity(sql, &email, None).await?;
-    } else if !store::user::insert(sql, &email, &form.name, &invitation.invited_by).await? {
+    if !invitation.is_reset && !store::user::insert(sql, &email, &form.name, &invitation.invited_by).await? {
         // The inviter knows the link too, so it must not open an existing account.
         return Err(ApiError::conflict(format!("{email} has an account: log in, and ask for the role")).into());
     }
-    store::user::set_password(sql, &email, &hash).await?;
     redeem(sql, &invitation, &email).await?;
 
-    let new_cookies = session::begin(sql, &email).await?;
+    // The link of an earlier release has ended nothing yet.
+    if invitation.is_reset {
+        store::user::revoke_credentials(sql, &email).await?;
+        store::user::set_totp_key(sql, &email, "").await?;
+    }
+    store::user::set_password(sql, &email, &hash).await?;
+
+    let new_cookies = session::begin(sql, &email, false).await?;
     record(AuditKind::Login, &email, &format!("Set a password by a link from {}", invitation.invited_by));
     change.commit().await?;
     Ok(new_cookies)

@@ -9,6 +9,7 @@
 mod account;
 mod api_gateway;
 mod cookies;
+mod forgotten;
 mod invitation;
 mod oauth;
 mod pages;
@@ -57,6 +58,11 @@ pub fn in_front_of(api_router: Router, api: ApiState) -> Router {
         .route("/auth/totp", post(account::begin_totp))
         .route("/auth/totp/confirm", post(account::confirm_totp))
         .route("/auth/totp/disable", post(account::disable_totp))
+        .route("/auth/recovery-codes", post(account::replace_recovery_codes))
+        .route("/auth/forgot", post(forgotten::request_link))
+        .route("/auth/reset", post(forgotten::set_password))
+        .route("/auth/sso/connect", post(sso::begin_connection))
+        .route("/auth/sso/disconnect", post(sso::disconnect))
         .route("/auth/sso", post(sso::begin))
         .route(sso::CALLBACK_PATH, get(sso::finish))
         .route("/auth/authorize", post(oauth::authorize))

@@ -21,7 +21,7 @@ use sqlx::PgConnection;
 use url::Url;
 
 use super::request::{Origin, record};
-use super::session::LoggedIn;
+use super::session::{self, LoggedIn};
 
 const CLIENT_ID: &str = "flynn-cli";
 /// Clients renew an access token after this time. It stays valid for longer, because a push or a command keeps its token.
@@ -74,6 +74,7 @@ pub(super) async fn metadata(Extension(Origin(origin)): Extension<Origin>) -> Js
 pub(super) async fn authorize(
     State(api): State<ApiState>,
     LoggedIn(account): LoggedIn,
+    headers: HeaderMap,
     Json(request): Json<Parameters>,
 ) -> Result<Json<Value>> {
     let redirect = request.get("redirect_uri");
@@ -84,8 +85,10 @@ pub(super) async fn authorize(
 
     let data =
         json!({ "challenge": request.get("code_challenge"), "redirect": redirect, "nonce": request.get("nonce") });
-    let new = NewToken { email: Some(&account.user.email), data, ..NewToken::default() };
-    let (_, code) = store::token::insert(&mut *api.sql().await?, Kind::Code, new).await?;
+    let sql = &mut *api.sql().await?;
+    let is_from_sso = session::is_from_sso(sql, &headers).await?;
+    let new = NewToken { email: Some(&account.user.email), data, is_from_sso, ..NewToken::default() };
+    let (_, code) = store::token::insert(sql, Kind::Code, new).await?;
 
     let back = Url::parse_with_params(LOOPBACK, [("code", code.expose().as_str()), ("state", request.get("state"))]);
     let back = back.ok().filter(|_| redirect == LOOPBACK).map(String::from).unwrap_or_default();
@@ -113,7 +116,12 @@ pub(super) async fn token(State(api): State<ApiState>, body: Bytes) -> Result<Re
         return Ok(refusal("invalid_grant", "the login has ended"));
     };
 
-    let new = NewToken { email: Some(&login.email), parent_id: Some(login.id), ..NewToken::default() };
+    let new = NewToken {
+        email: Some(&login.email),
+        parent_id: Some(login.id),
+        is_from_sso: login.is_from_sso,
+        ..NewToken::default()
+    };
     let (_, access_token) = store::token::insert(sql, Kind::Access, new).await?;
     store::token::mark_used(sql, login.id).await?;
     change.commit().await?;
@@ -140,8 +148,8 @@ async fn redeem(sql: &mut PgConnection, request: &Parameters) -> Result<Option<(
         return Ok(None);
     }
 
-    let name = format!("login from {}", audit::with(|draft| draft.entry.address.clone()));
-    let new = NewToken { email: Some(&code.email), name: &name, ..NewToken::default() };
+    let name = session::login_name();
+    let new = NewToken { email: Some(&code.email), name: &name, is_from_sso: code.is_from_sso, ..NewToken::default() };
     let (_, refresh_token) = store::token::insert(sql, Kind::Refresh, new).await?;
     record(AuditKind::Login, &code.email, "Log in the client");
     Ok(Some((refresh_token, code.data["nonce"].clone())))

@@ -1,19 +1,24 @@
-//! Hashes and checks passwords with Argon2id, and checks the codes of the second factor (TOTP, RFC 6238).
+//! Hashes and checks passwords with Argon2id, and checks the codes of the second factor (TOTP, RFC 6238) and its
+//! recovery codes.
 
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use flynn_core::audit;
 use flynn_store as store;
 use flynn_store::user::Account;
 use flynn_store::{Error, Result, invalid};
+use flynn_types::access::AuditKind;
 use flynn_types::error::{ApiError, ErrorCode};
 use flynn_types::secret::Secret;
+use sha2::{Digest as _, Sha256};
 use sqlx::PgConnection;
 use tokio::sync::Semaphore;
 
 use super::throttle::Attempt;
 
 const MIN_LENGTH: usize = 12;
+const RECOVERY_CODE_COUNT: usize = 10;
 
 /// Each hash takes 19 MiB.
 static HASHING: Semaphore = Semaphore::const_new(2);
@@ -62,13 +67,40 @@ fn step_of(account: &Account, code: &str) -> Option<u64> {
     totp_rs::Builder::new().with_secret(key).with_skew(1).build().ok()?.check_current(&code.replace(' ', ""))
 }
 
-/// Accepts each code once. Run this outside of a transaction, which would forget a failure.
+/// A recovery code has 80 random bits, so a fast hash is enough. People type it in either case, with or without its dashes.
+fn hash_recovery_code(code: &str) -> String {
+    hex::encode(Sha256::digest(code.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "")))
+}
+
+/// Replaces the person's recovery codes, and returns the new ones.
+pub(super) async fn issue_recovery_codes(sql: &mut PgConnection, email: &str) -> Result<Vec<String>> {
+    let mut codes = Vec::new();
+    for groups in rand::random::<[[[u8; 2]; 5]; RECOVERY_CODE_COUNT]>() {
+        codes.push(groups.map(hex::encode).join("-"));
+    }
+
+    let hashes: Vec<_> = codes.iter().map(|code| hash_recovery_code(code)).collect();
+    store::user::set_recovery_codes(sql, email, &hashes).await?;
+    Ok(codes)
+}
+
+/// Accepts each code once, of the authenticator or for recovery. Run this outside of a transaction, which would forget a failure.
 pub(super) async fn check_code(sql: &mut PgConnection, account: &Account, code: &str) -> Result<()> {
     let email = &account.user.email;
     let attempt = Attempt::of_subject(sql, format!("code {email}")).await?;
-    let step = step_of(account, code).ok_or_else(|| unauthorized("the code is wrong"))?;
-    if !store::user::use_totp_step(sql, email, step).await? {
-        return Err(unauthorized("the code was used before: wait for the next one"));
+    if let Some(step) = step_of(account, code) {
+        if !store::user::use_totp_step(sql, email, step).await? {
+            return Err(unauthorized("the code was used before: wait for the next one"));
+        }
+    } else if account.user.has_second_factor
+        && store::user::use_recovery_code(sql, email, &hash_recovery_code(code)).await?
+    {
+        let mut entry = audit::with(|draft| draft.entry.clone());
+        entry.kind = AuditKind::Login;
+        entry.description = "Use a recovery code".to_owned();
+        store::audit::insert(sql, &entry, None).await?;
+    } else {
+        return Err(unauthorized("the code is wrong"));
     }
     attempt.succeed(sql).await
 }

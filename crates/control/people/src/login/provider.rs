@@ -35,6 +35,10 @@ pub(super) enum ProviderError {
     Request(#[from] ClientError),
     #[error("the provider's ID token is invalid")]
     Token(#[from] jsonwebtoken::errors::Error),
+    #[error(
+        "the person is in too many groups for the provider to list: have it send only the groups that are assigned to Flynn"
+    )]
+    TooManyGroups,
     #[error("the provider {0}")]
     Unexpected(String),
 }
@@ -51,8 +55,10 @@ pub(super) struct Challenge {
 pub(super) struct Profile<'a> {
     /// The issuer and the subject. Addresses change hands, so they identify nobody.
     pub(super) identity: String,
-    /// Empty if the provider has none, or calls it unverified.
+    /// Empty if the provider has none.
     pub(super) email: String,
+    /// `None` if the provider does not say.
+    pub(super) is_email_verified: Option<bool>,
     pub(super) name: String,
     pub(super) roles: BTreeMap<&'a str, Role>,
 }
@@ -130,6 +136,9 @@ impl<'s> Provider<'s> {
         let keys = self.client(&self.settings.issuer).get_json(metadata.jwks_uri.as_str()).await?;
         let mut claims = self.verify(text(&tokens["id_token"]), &keys, &metadata.issuer, &challenge.nonce)?;
 
+        // Beyond 200 groups, Entra ID sends a reference to its own API. That must not count as being in no group.
+        let has_overage = !claims["_claim_names"][&self.settings.groups_claim].is_null() || claims["hasgroups"] == true;
+
         // Many providers put nothing but the subject into the ID token.
         let lacks_claims = claims["email"].is_null()
             || (claims[&self.settings.groups_claim].is_null() && !self.settings.groups.is_empty());
@@ -143,10 +152,17 @@ impl<'s> Provider<'s> {
             details.into_iter().for_each(|(name, value)| claims[name] = value);
         }
 
-        let is_unverified = claims["email_verified"] == false || claims["email_verified"] == "false";
+        let groups_claim = &self.settings.groups_claim;
+        if has_overage && claims[groups_claim].is_null() && !self.settings.groups.is_empty() {
+            return Err(ProviderError::TooManyGroups);
+        }
+
+        // Some providers send the truth value as text.
+        let verified = &claims["email_verified"];
         Ok(Profile {
             identity: format!("{} {}", metadata.issuer, text(&claims["sub"])),
-            email: if is_unverified { String::new() } else { text(&claims["email"]).to_owned() },
+            email: text(&claims["email"]).to_owned(),
+            is_email_verified: verified.as_bool().or_else(|| text(verified).parse().ok()),
             name: text(&claims["name"]).to_owned(),
             roles: self.roles(&claims[&self.settings.groups_claim]),
         })

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use flynn_core::{ApiState, audit, routes};
 use flynn_http::SHARED_ADDRESS_HEADER;
 use flynn_store as store;
-use flynn_store::token::{Kind, NewToken};
+use flynn_store::token::{Kind, LOGIN_NAME_PREFIX, NewToken};
 use flynn_store::user::Account;
 use flynn_store::{Error, Result};
 use flynn_types::access::AuditKind;
@@ -44,13 +44,25 @@ pub(super) async fn account(sql: &mut PgConnection, headers: &HeaderMap) -> Resu
     }
 }
 
+/// Whether the request's cookie comes from a login by single sign-on.
+pub(super) async fn is_from_sso(sql: &mut PgConnection, headers: &HeaderMap) -> Result<bool> {
+    let session = store::token::find(sql, Kind::Session, &cookies::get(headers, cookies::SESSION)).await?;
+    Ok(session.is_some_and(|session| session.is_from_sso))
+}
+
+/// Returns the name by which a person recognises the login that the request begins.
+pub(super) fn login_name() -> String {
+    format!("{LOGIN_NAME_PREFIX}{}", audit::with(|draft| draft.entry.address.clone()))
+}
+
 /// Logs the browser in as this person.
-pub(super) async fn begin(sql: &mut PgConnection, email: &str) -> Result<NewCookies> {
+pub(super) async fn begin(sql: &mut PgConnection, email: &str, is_from_sso: bool) -> Result<NewCookies> {
+    let name = login_name();
     let mut new_cookies = NewCookies::default();
-    for (name, kind) in [(cookies::SESSION, Kind::Session), (cookies::DEVICE, Kind::Device)] {
-        let (_, secret) =
-            store::token::insert(sql, kind, NewToken { email: Some(email), ..NewToken::default() }).await?;
-        new_cookies = new_cookies.set(name, secret.expose(), kind.lifetime());
+    for (cookie, kind) in [(cookies::SESSION, Kind::Session), (cookies::DEVICE, Kind::Device)] {
+        let new = NewToken { email: Some(email), name: &name, is_from_sso, ..NewToken::default() };
+        let (_, secret) = store::token::insert(sql, kind, new).await?;
+        new_cookies = new_cookies.set(cookie, secret.expose(), kind.lifetime());
     }
     Ok(new_cookies)
 }
@@ -61,7 +73,9 @@ pub(super) async fn read(
     headers: HeaderMap,
 ) -> Result<Json<Value>> {
     let sql = &mut *api.sql().await?;
-    let user = account(sql, &headers).await?.map(|account| account.user);
+    let account = account(sql, &headers).await?;
+    let recovery_codes_left = account.as_ref().map_or(0, |account| account.recovery_codes_left);
+    let user = account.map(|account| account.user);
     let login_command = match &user {
         Some(_) => {
             let pin = routes::cluster_pin(&api, sql).await?.map(|pin| format!("--tls-pin {pin} "));
@@ -73,6 +87,8 @@ pub(super) async fn read(
     Ok(Json(json!({
         "user": user,
         "has_sso": api.config.single_sign_on.is_some(),
+        "has_mail": flynn_notifications::has_mail_server(sql).await?,
+        "recovery_codes_left": recovery_codes_left,
         "login_command": login_command,
         "clients": pages::clients(&api),
     })))
@@ -123,7 +139,7 @@ pub(super) async fn log_in(
     }
 
     let mut change = api.change().await?;
-    let NewCookies(new_cookies) = begin(change.sql(), &email).await?;
+    let NewCookies(new_cookies) = begin(change.sql(), &email, false).await?;
     record(AuditKind::Login, &email, "Log in with a password");
     change.commit().await?;
     Ok((new_cookies, Json(json!({ "needs_code": false }))))

@@ -66,7 +66,7 @@ impl Attempt {
 }
 
 /// One machine has a whole /64 of IPv6 addresses.
-fn network(address: &str) -> String {
+pub(super) fn network(address: &str) -> String {
     match address.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(IpAddr::V6(address)) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).to_string(),
         _ => address.to_owned(),

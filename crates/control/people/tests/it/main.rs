@@ -2,9 +2,15 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod audit_log;
 mod boundaries;
+mod crossings;
 mod dashboard;
 mod endpoint_table;
+mod leaving;
+mod limits;
 mod logins;
+mod mail;
+mod single_sign_on;
 mod teamwork;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use flynn_core::auth::{Authorized, Permission};
+use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::hosts::{self, host_error};
-use flynn_core::{ApiState, volumes};
+use flynn_core::limits::LimitCheck;
+use flynn_core::{ApiState, audit, volumes};
 use flynn_endpoints::{Endpoints, Input};
 use flynn_http::ClientError;
 use flynn_store as store;
@@ -14,6 +15,7 @@ use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{VolumeMount, volume_meta};
 use flynn_types::error::ApiError;
+use flynn_types::team::TeamLimit;
 
 /// A file system with a journal needs this much, and ext4 holds no larger file.
 const SIZES: std::ops::RangeInclusive<i64> = (16 << 20)..=(15 << 40);
@@ -48,7 +50,12 @@ async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Resul
     Ok(Json(mounts.into_iter().map(|(_, mount)| mount).collect()))
 }
 
-async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mount): Input<VolumeMount>) -> Result<()> {
+async fn put(
+    State(api): State<ApiState>,
+    caller: Caller,
+    Authorized(app): Authorized,
+    Input(mount): Input<VolumeMount>,
+) -> Result<()> {
     check(&mount)?;
     let mut sql = api.sql().await?;
     let mut volumes = volumes::managed(&mut sql, &app).await?;
@@ -61,9 +68,16 @@ async fn put(State(api): State<ApiState>, Authorized(app): Authorized, Input(mou
     let earlier =
         mounts.into_iter().map(|(_, it)| it).find(|it| it.job_type == mount.job_type && it.path == mount.path);
 
-    // The size is stored even if a volume cannot take it, because restoring a snapshot is the way to such a size.
-    store::volume_mount::upsert(&mut sql, app.uuid()?, &mount).await?;
     drop(sql);
+
+    // The size is stored even if a volume cannot take it, because restoring a snapshot is the way to such a size.
+    let mut change = api.change().await?;
+    let limits = LimitCheck::of_app(change.sql(), &caller, &app, &[TeamLimit::Disk]).await?;
+    store::volume_mount::upsert(change.sql(), app.uuid()?, &mount).await?;
+    limits.finish(change.sql()).await?;
+    audit::describe(format!("Give {} a volume at {}", mount.job_type, mount.path));
+    change.commit().await?;
+
     volumes.retain(|volume| volume.job_type == mount.job_type && volume.path == mount.path && volume.owner().is_some());
     for volume in volumes.iter().filter(|_| mount.size_bytes > 0) {
         let host = hosts::find(&api, &volume.host_id).await?.client;
@@ -114,6 +128,7 @@ async fn delete(
     Query(parameters): Query<BTreeMap<String, String>>,
 ) -> Result<()> {
     let path = parameters.get("path").ok_or_else(|| invalid("path", "must be given"))?;
+    audit::describe(format!("Remove the volume of {job_type} at {path}"));
     let mut sql = api.sql().await?;
     store::volume_mount::delete(&mut sql, app.uuid()?, &job_type, path).await
 }

@@ -2,10 +2,10 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
-use flynn_core::ApiState;
-use flynn_core::auth::{Authorized, Permission};
+use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::hosts::{self, host_error};
 use flynn_core::volumes::{event, find, managed};
+use flynn_core::{ApiState, limits};
 use flynn_endpoints::Endpoints;
 use flynn_host_client::Client as HostClient;
 use flynn_http::ClientError;
@@ -40,7 +40,7 @@ pub(super) fn endpoints() -> Endpoints {
         )
         .delete(
             "/apps/{app}/volumes/{id}",
-            Permission::App(Action::Deploy),
+            Permission::App(Action::Delete),
             "Delete a snapshot, or a volume with its snapshots",
             delete,
         )
@@ -102,6 +102,7 @@ async fn create(
 
 async fn copy(
     State(api): State<ApiState>,
+    caller: Caller,
     Authorized(app): Authorized,
     Path((_, id)): Reference,
 ) -> Result<Json<Volume>> {
@@ -120,6 +121,11 @@ async fn copy(
             info.meta
                 .extend((mount.size_bytes > 0).then(|| (volume_meta::SIZE.to_owned(), mount.size_bytes.to_string())));
         }
+    }
+
+    if caller.is_bound_by_teams() {
+        let size = info.meta.get(volume_meta::SIZE).and_then(|size| size.parse().ok()).unwrap_or_default();
+        limits::check_disk_room(&mut *api.sql().await?, &app, size).await?;
     }
 
     // A drain may have moved the job since the snapshot was taken.

@@ -1,0 +1,124 @@
+//! A person leaves, or their account was stolen.
+
+use flynn_test_controller::{Company, PASSWORD, RESOURCE, id_of};
+use flynn_types::access::{Invitation, Token};
+use serde_json::{Value, json};
+
+fn reset_of(name: &str) -> Value {
+    json!({ "email": format!("{name}@example.com"), "is_reset": true })
+}
+
+#[tokio::test]
+async fn a_reset_ends_everything_that_a_thief_of_the_account_has() {
+    let company = Company::new().await;
+    let thief = company.member("lead", "web", "admin").await;
+    let token: Token = thief.post("/tokens", json!({ "name": "kept" })).await.json();
+    let spare: Invitation =
+        thief.post("/invitations", json!({ "email": "spare@example.com", "team": "web" })).await.json();
+
+    let link: Invitation = company.controller.post("/invitations", &reset_of("lead")).await.json();
+
+    thief.get("/apps").await.says(401, "");
+    company.bearer(&token.secret).get("/apps").await.says(401, "");
+    company.browser("192.0.2.2").accept(&spare).await.says(404, "withdrawn");
+    company.browser("192.0.2.2").log_in("lead", PASSWORD, "").await.says(401, "");
+
+    let mut owner = company.browser("192.0.2.3");
+    owner.accept(&link).await.says(200, "");
+    company.log_in_client(&mut owner).await.get("/apps/shop").await.says(200, "");
+}
+
+#[tokio::test]
+async fn no_new_token_lasts_for_decades() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let in_a_year = chrono::Utc::now() + chrono::TimeDelta::days(366);
+
+    developer.post("/tokens", json!({ "name": "ci", "expires_at": in_a_year })).await.says(200, "");
+    developer
+        .post("/tokens", json!({ "name": "ci", "expires_at": "2999-01-01T00:00:00Z" }))
+        .await
+        .says(400, "400 days");
+}
+
+#[tokio::test]
+async fn the_admin_of_one_team_cannot_cancel_the_invitations_to_another() {
+    let company = Company::new().await;
+    let lead = company.member("lead", "web", "admin").await;
+    let stranger = company.member("stranger", "rival", "admin").await;
+    let invited: Invitation =
+        lead.post("/invitations", json!({ "email": "new@example.com", "team": "web" })).await.json();
+    company.join("forgetful", "web", "viewer").await;
+    let reset: Invitation = company.controller.post("/invitations", &reset_of("forgetful")).await.json();
+
+    for name in ["lead", "forgetful"] {
+        let path = format!("/teams/rival/members/{name}@example.com");
+        stranger.put(&path, json!({ "role": "admin" })).await.empty();
+        stranger.delete(&path).await.empty();
+    }
+
+    for link in [invited, reset] {
+        company.browser("192.0.2.2").accept(&link).await.says(200, "");
+    }
+}
+
+#[tokio::test]
+async fn a_lead_learns_what_a_former_developer_has_read_and_set_up() {
+    let company = Company::new().await;
+    let lead = company.member("lead", "web", "admin").await;
+    let leaver = company.member("leaver", "web", "admin").await;
+    company.controller.put("/teams/rival/members/leaver@example.com", &json!({ "role": "admin" })).await.empty();
+
+    leaver.get("/apps/shop/env/SECRET").await.says(200, "");
+    leaver.get("/apps/shop/clone").await.says(200, "");
+    for app in ["shop", "other"] {
+        let repository = json!({ "url": format!("https://example.com/{app}.git") });
+        leaver.put(&format!("/apps/{app}/repository"), repository).await.says(200, "");
+    }
+    for (caller, expression) in [(&leaver, "0 3 * * *"), (&lead, "0 4 * * *")] {
+        caller.post("/apps/shop/schedules", json!({ "expression": expression, "args": ["true"] })).await.says(200, "");
+    }
+    let channel = json!({ "kind": "slack", "target": "https://chat.example.com/hook", "team": "web" });
+    leaver.post("/notification-channels", channel).await.says(200, "");
+    leaver.post("/teams/web/tokens", json!({ "name": "pipeline" })).await.says(200, "");
+    company.controller.delete("/users/leaver@example.com").await.empty();
+
+    let footprint: Value = lead.get("/users/leaver@example.com/footprint").await.json();
+
+    let shop = &footprint["apps"][0];
+    assert_eq!(shop["secrets"], json!(["SECRET", "the code"]));
+    assert_eq!(shop["databases"][0]["id"], RESOURCE);
+    let set_up = footprint["set_up"].to_string();
+    for part in ["shop.git", "0 3 * * *", "chat.example.com", "pipeline"] {
+        assert!(set_up.contains(part), "{part}: {set_up}");
+    }
+    for part in ["other", "0 4 * * *", "/hook"] {
+        assert!(!footprint.to_string().contains(part), "{part}: {footprint}");
+    }
+}
+
+#[tokio::test]
+async fn a_teams_token_outlasts_its_creator_and_stays_within_the_team() {
+    let company = Company::new().await;
+    let leaver = company.member("leaver", "web", "admin").await;
+    let lead = company.member("lead", "web", "admin").await;
+    let created = leaver.post("/teams/web/tokens", json!({ "name": "pipeline" })).await;
+    let token = company.bearer(&created.json::<Token>().secret);
+    leaver.post("/teams/web/tokens", json!({ "name": "wide", "actions": ["manage"] })).await.says(400, "manage");
+
+    company.controller.delete("/users/leaver@example.com").await.empty();
+    company.protect_shop().await;
+
+    token.post("/apps/shop/push", Value::Null).await.says(200, "token pipeline of web");
+    for path in ["/apps/other", "/apps/controller"] {
+        token.get(path).await.not_found();
+    }
+    token.put("/apps/shop/access/lead@example.com", json!({ "role": "viewer" })).await.says(403, "");
+    token.post("/teams/web/tokens", json!({ "name": "next" })).await.says(403, "");
+
+    let path = format!("/tokens/{}", id_of(&created));
+    company.member("developer", "web", "developer").await.delete(&path).await.not_found();
+    lead.get("/tokens").await.says(200, "team web");
+    lead.delete(&path).await.empty();
+    token.get("/apps").await.says(401, "");
+}
