@@ -2,8 +2,8 @@
 
 use flynn_http_client::{ClientError, Egress, path_segment};
 use flynn_types::access::{
-    AUTHOR_HEADER, Amounts, AppAccess, AppAccessChange, AuditEntry, Identity, Invitation, Role, Team, Token, User,
-    WithAuthor,
+    AUTHOR_HEADER, Action, Amounts, AppAccess, AppAccessChange, AuditEntry, Identity, Invitation, Role, Team, Token,
+    User, WithAuthor,
 };
 use flynn_types::controller::{App, Deployment};
 use http::Method;
@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use crate::Client;
 use crate::commands::app_path;
+use crate::operations::if_supported;
 
-fn path(segments: &[&str]) -> String {
+pub(crate) fn path(segments: &[&str]) -> String {
     segments.iter().map(|segment| format!("/{}", path_segment(segment))).collect()
 }
 
@@ -106,9 +107,24 @@ impl Client {
         self.http.put_json(Method::POST, &app_path(app, &["access"]), change).await
     }
 
+    /// Moves an app although it shares something with apps or people outside of the new team. For cluster administrators.
+    pub async fn force_move_app(&self, app: &str, team: &str) -> Result<(), ClientError> {
+        let change = AppAccessChange { team: Some(team.to_owned()), is_protected: None };
+        self.http.put_json(Method::POST, &format!("{}?force=true", app_path(app, &["access"])), &change).await
+    }
+
     /// Fails with the missing role if the app's secrets are hidden from the caller.
     pub async fn check_may_reveal(&self, app: &str) -> Result<(), ClientError> {
-        self.http.get_text(&app_path(app, &["clone"])).await.map(drop)
+        match self.check_permission(app, Action::Reveal).await? {
+            Some(()) => Ok(()),
+            // A controller that has the other endpoint records this request as a reveal of the code.
+            None => self.http.get_text(&app_path(app, &["clone"])).await.map(drop),
+        }
+    }
+
+    /// Fails with the missing role if the caller may not do this to the app. Returns `None` for an older controller.
+    pub async fn check_permission(&self, app: &str, action: Action) -> Result<Option<()>, ClientError> {
+        if_supported(self.http.send(Method::GET, &app_path(app, &["permissions", &action.to_string()])).await)
     }
 
     /// Lets `egress` connect only to what a job of the app could reach. For downloads that the platform makes for a build.
@@ -161,6 +177,11 @@ impl Client {
         let query = after.map(|id| format!("?after={}", path_segment(id))).unwrap_or_default();
         let page: Value = self.http.get_json(&format!("{}{query}", path(&["access-records", table]))).await?;
         Ok(page["rows"].as_array().cloned().unwrap_or_default())
+    }
+
+    /// Lists the access that an updated cluster keeps, and that a new one would refuse.
+    pub async fn access_warnings(&self) -> Result<Vec<flynn_types::report::Warning>, ClientError> {
+        self.http.get_json("/access-warnings").await
     }
 
     /// Adds rows that another controller of the same version has returned.

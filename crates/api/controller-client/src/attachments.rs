@@ -1,12 +1,16 @@
 //! Requests about the resources that are attached to an app.
 
+use std::collections::BTreeMap;
+
 use flynn_http_client::{ClientError, path_segment};
 use flynn_types::controller::{Resource, ResourceAttachment};
+use flynn_types::rotation::ReadOnlyCredentials;
 use http::Method;
 
 use crate::Client;
 use crate::client::optional;
 use crate::commands::app_path;
+use crate::operations::if_supported;
 
 impl Client {
     /// Returns `None` for an older cluster, in which clients put the variables of resources into releases.
@@ -38,6 +42,26 @@ impl Client {
 
     pub async fn all_resources(&self) -> Result<Vec<Resource>, ClientError> {
         self.http.get_json("/resources").await
+    }
+
+    /// Returns the id of the resource that provides each variable, which is empty for a value of the user's. Returns `None` for an
+    /// older controller.
+    pub async fn variable_sources(&self, app: &str) -> Result<Option<BTreeMap<String, String>>, ClientError> {
+        if_supported(self.http.get_json(&app_path(app, &["variable-sources"])).await)
+    }
+
+    /// Returns the variables of a database's read-only user, or `None` for an older controller.
+    pub async fn read_only_user(&self, app: &str, id: &str) -> Result<Option<ReadOnlyCredentials>, ClientError> {
+        if_supported(self.http.get_json(&app_path(app, &["resources", id, "read-only"])).await)
+    }
+
+    /// Creates a database's read-only user. An existing one keeps its password.
+    pub async fn create_read_only_user(&self, app: &str, id: &str) -> Result<ReadOnlyCredentials, ClientError> {
+        self.http.send_json(Method::PUT, &app_path(app, &["resources", id, "read-only"]), &()).await
+    }
+
+    pub async fn remove_read_only_user(&self, app: &str, id: &str) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, &app_path(app, &["resources", id, "read-only"])).await
     }
 }
 

@@ -1,11 +1,14 @@
 //! Requests about builds, and about the repositories whose pushes start them.
 
 use flynn_http_client::{ClientError, Follow, path_segment};
-use flynn_types::source::{Build, BuildAssignment, BuildOutput, BuildProgress, Repository, RepositorySettings, Source};
+use flynn_types::source::{
+    Build, BuildAssignment, BuildOutput, BuildProgress, HostKey, Repository, RepositorySettings, Source,
+};
 use http::Method;
 
 use crate::Client;
 use crate::commands::app_path;
+use crate::operations::if_supported;
 
 impl Client {
     /// Newest first.
@@ -51,5 +54,15 @@ impl Client {
 
     pub async fn disconnect_repository(&self, app: &str) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &app_path(app, &["repository"])).await
+    }
+
+    /// Returns the remembered SSH keys of the app's git servers. An older controller remembers none.
+    pub async fn host_keys(&self, app: &str) -> Result<Vec<HostKey>, ClientError> {
+        if_supported(self.http.get_json(&app_path(app, &["host-keys"])).await).map(Option::unwrap_or_default)
+    }
+
+    /// Lets the next fetch accept any key. Returns `None` for an older controller.
+    pub async fn forget_host_keys(&self, app: &str) -> Result<Option<()>, ClientError> {
+        if_supported(self.http.send(Method::DELETE, &app_path(app, &["host-keys"])).await)
     }
 }

@@ -20,6 +20,12 @@ impl Client {
             .await
     }
 
+    /// Like [`Self::undelete`], for an app whose own team was deleted.
+    pub async fn undelete_into_team(&self, id: &str, name: &str, team: &str) -> Result<Undeleted, ClientError> {
+        let [id, name, team] = [id, name, team].map(path_segment);
+        self.http.send_json(Method::POST, &format!("/deleted/{id}?as={name}&team={team}"), &()).await
+    }
+
     /// Deletes the data of a deleted app or resource. Returns `false` if the cluster has not kept any.
     pub async fn purge(&self, id: &str) -> Result<bool, ClientError> {
         self.delete(&format!("/deleted/{}", path_segment(id))).await

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod accounts;
 mod acme;
 mod attachments;
 mod backups;
@@ -29,10 +30,13 @@ mod monitoring;
 mod network;
 mod operations;
 mod pending_changes;
+mod receiver_limits;
 mod routes;
 mod running_jobs;
 mod schedules;
+mod secrets;
 mod startup_warnings;
+mod team_rules;
 mod volumes;
 
 pub use client::Client;

@@ -1,10 +1,12 @@
 //! Requests about the network policy.
 
 use flynn_http_client::{ClientError, path_segment};
-use flynn_types::network::{Connection, NetworkPolicy};
+use flynn_types::network::{AppLink, Connection, NetworkPolicy};
 use http::Method;
 
 use crate::Client;
+use crate::commands::app_path;
+use crate::operations::if_supported;
 
 /// A part of the [`NetworkPolicy`].
 #[derive(Clone, Copy, Debug)]
@@ -39,5 +41,10 @@ impl Client {
             NetworkRule::AllowedNetwork(network) => format!("allowed-networks/{}", path_segment(network)),
         };
         self.http.send(if is_set { Method::PUT } else { Method::DELETE }, &format!("/network/{path}")).await
+    }
+
+    /// Returns the links from and to an app, or `None` for an older controller.
+    pub async fn app_links(&self, app: &str) -> Result<Option<Vec<AppLink>>, ClientError> {
+        if_supported(self.http.get_json(&app_path(app, &["links"])).await)
     }
 }

@@ -54,10 +54,21 @@ impl Client {
         let path = app_path(app, &["resources", resource_id, "restore"]);
         if_supported(self.http.send_json(Method::POST, &path, &RestoreRequest { point, target }).await)
     }
+
+    /// Starts to give a database a new password. Returns `None` for an older controller.
+    pub async fn rotate_resource(
+        &self,
+        app: &str,
+        resource_id: &str,
+        is_immediate: bool,
+    ) -> Result<Option<Operation>, ClientError> {
+        let path = format!("{}?immediate={is_immediate}", app_path(app, &["resources", resource_id, "rotate"]));
+        if_supported(self.http.send_json(Method::POST, &path, &()).await)
+    }
 }
 
 /// An unknown operation or resource stays an error: its response has the code `object_not_found`.
-fn if_supported<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub(crate) fn if_supported<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match response {
         Err(ClientError::Status { status: 404, error }) if error.code == ErrorCode::NotFound => Ok(None),
         other => other.map(Some),
