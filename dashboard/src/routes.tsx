@@ -80,6 +80,8 @@ export const routes: RouteObject[] = [
     HydrateFallback: LoadingPage,
     children: [
       page("login", "LoginPage", () => import("./login/LoginPage")),
+      page("forgot", "ForgotPage", () => import("./login/ForgotPage")),
+      page("reset", "ResetPage", () => import("./login/ResetPage")),
       page("invitation", "InvitationPage", () => import("./login/InvitationPage")),
       {
         Component: RequireLogin,

@@ -12,6 +12,11 @@ export const api = createFetchClient<paths>({
   fetch: send,
 });
 
+/** Returns the headers of a request that reveals one variable. The audit log then names only that variable. */
+export function revealing(variable: string) {
+  return { "Flynn-Secrets": `only=${variable}` };
+}
+
 /** The same endpoints as cached queries. */
 export const { useQuery: useApi, queryOptions: apiQuery } = createQueryClient(api);
 

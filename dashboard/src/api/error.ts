@@ -6,11 +6,14 @@ const REQUEST_TIMEOUT_MS = 60_000;
 export class ApiError extends Error {
   readonly status: number;
   readonly field: string | undefined;
+  /** The message as the controller has sent it. */
+  readonly phrase: string;
 
   constructor(status: number, phrase: string, field?: string) {
     super(sentence(phrase));
     this.status = status;
     this.field = field;
+    this.phrase = phrase;
   }
 }
 

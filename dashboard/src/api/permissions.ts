@@ -13,6 +13,14 @@ export function whyNot(app: AppSummary, action: Action): string | undefined {
   return `This needs the role developer. ${advice}`;
 }
 
+/** The API does not name the team of a deleted app, so an admin of any team may try. */
+export function whyNotForDeletedApp(user: User, app: string): string | undefined {
+  const isAdminOfApp = user.grants.some((grant) => grant.app === app && grant.role === "admin");
+  return isAdminOfApp || hasRole(user, "admin")
+    ? undefined
+    : "This needs the role admin. Ask an admin of the app's team.";
+}
+
 export function whyNotAdministrator(user: User): string | undefined {
   return user.is_admin ? undefined : "Only cluster administrators can do this.";
 }

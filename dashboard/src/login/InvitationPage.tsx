@@ -59,7 +59,9 @@ function AcceptInvitation({ secret, invitation }: { secret: string; invitation: 
   return (
     <TaskPage
       title={isReset ? "Set a new password" : "Welcome to Flynn"}
-      description={isReset ? "This also turns off your second factor, if you have one." : <Summary {...invitation} />}
+      description={
+        isReset ? "Your old password, second factor, logins and tokens have ended." : <Summary {...invitation} />
+      }
       footer={download}
     >
       {user && user.email !== invitation.email && (

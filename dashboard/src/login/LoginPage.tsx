@@ -4,8 +4,9 @@ import { Link, Navigate, useSearchParams } from "react-router";
 
 import { auth } from "../api/auth";
 import { refreshSession, useSession } from "../api/session";
+import { SecondFactorField } from "./SecondFactorField";
 import { SsoButton } from "./SsoButton";
-import { CodeField, EmailField, Form, normalizeCode, PasswordField } from "../ui/Form";
+import { EmailField, Form, normalizeCode, PasswordField } from "../ui/Form";
 import { Notice } from "../ui/Notice";
 import { TaskPage } from "../ui/Page";
 
@@ -17,6 +18,18 @@ const SSO_ERRORS = new Map([
   [
     "email_taken",
     "An account already has your e-mail address. Log in with its password, then connect single sign-on on the account page.",
+  ],
+  [
+    "unverified_email",
+    "Your identity provider has not verified your e-mail address. Verify the address there, or ask an administrator for an invitation.",
+  ],
+  [
+    "too_many_groups",
+    "You are in so many groups that your identity provider has left them out. Ask its administrator to send only the groups that are assigned to Flynn.",
+  ],
+  [
+    "already_connected",
+    "This identity is already connected to an account, or your account to another identity. Disconnect single sign-on in that account first.",
   ],
 ]);
 
@@ -66,7 +79,9 @@ export function LoginPage() {
             Your authenticator app shows a code for <strong>{verified.email}</strong>.
           </>
         }
-        footer={<p className="hint">Lost your device? Ask an administrator for help.</p>}
+        footer={
+          <p className="hint">Lost your device and your recovery codes? Ask an administrator for a reset link.</p>
+        }
       >
         <Form
           mutation={logIn}
@@ -77,7 +92,7 @@ export function LoginPage() {
             logIn.reset();
           }}
         >
-          <CodeField autoFocus />
+          <SecondFactorField autoFocus />
         </Form>
       </TaskPage>
     );
@@ -87,7 +102,15 @@ export function LoginPage() {
     <TaskPage
       title="Log in"
       description={location.hostname}
-      footer={<p className="hint">Forgot your password? Ask an administrator for a reset link.</p>}
+      footer={
+        <p className="hint">
+          {session.has_mail ? (
+            <Link to="/forgot">Forgot your password?</Link>
+          ) : (
+            "Forgot your password? Ask an administrator for a reset link."
+          )}
+        </p>
+      }
     >
       {ssoError && <Notice tone="error">{ssoError}</Notice>}
       <Form

@@ -7,10 +7,9 @@ import { ErrorNotice } from "../ui/Notice";
 interface Props {
   next: string;
   invitation?: string;
-  label?: string;
 }
 
-export function SsoButton({ next, invitation = "", label = "Continue with single sign-on" }: Props) {
+export function SsoButton({ next, invitation = "" }: Props) {
   const start = useMutation({ mutationFn: auth.startSso, onSuccess: ({ url }) => location.assign(url) });
 
   return (
@@ -18,7 +17,7 @@ export function SsoButton({ next, invitation = "", label = "Continue with single
       <ErrorNotice error={start.error} />
       <div className="actions">
         <Button isPending={start.isPending} onPress={() => start.mutate({ next, invitation })}>
-          {label}
+          Continue with single sign-on
         </Button>
       </div>
     </>

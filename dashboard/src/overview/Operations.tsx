@@ -9,10 +9,11 @@ import { Badge, Status, type Tone } from "../ui/Badge";
 import { Advice } from "../ui/Banner";
 import { Section } from "../ui/Page";
 import { Time } from "../ui/Time";
+import "./overview.css";
 
 /** Progress causes no events. */
 const ACTIVE_POLL_INTERVAL_MS = 1000;
-/** An app has one unfinished operation at most, and that is the newest. `flynn operation` lists the older ones. */
+/** Older operations are shown only while they are unfinished. `flynn operation` lists all. */
 const SHOWN_OPERATIONS = 3;
 
 const TONES: Record<OperationState, Tone> = {
@@ -37,16 +38,19 @@ function isActive({ state }: Operation): boolean {
 }
 
 /** The app's latest long operations, such as the move of a database. Shows nothing if there are none. */
-export function Operations() {
+export function Operations({ kind }: { kind?: string }) {
   const { data } = useApi("get", "/apps/{app}/operations", ofApp(useApp()), {
     refetchInterval: ({ state }) => (state.data?.some(isActive) ? ACTIVE_POLL_INTERVAL_MS : POLL.refetchInterval),
   });
-  if (!data?.length) return null;
+  const shown = (data ?? [])
+    .filter((operation) => !kind || operation.kind === kind)
+    .filter((operation, index) => index < SHOWN_OPERATIONS || isActive(operation));
+  if (shown.length === 0) return null;
 
   return (
     <Section title="Operations" description="The cluster carries these out, also when you close this page.">
       <ul className="flush rows">
-        {data.slice(0, SHOWN_OPERATIONS).map((operation) => (
+        {shown.map((operation) => (
           <OperationRow key={operation.id} operation={operation} />
         ))}
       </ul>

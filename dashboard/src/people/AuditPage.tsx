@@ -2,7 +2,7 @@ import { keepPreviousData, useInfiniteQuery } from "@tanstack/react-query";
 import { ScrollText } from "lucide-react";
 
 import { api, bodyOf, POLL, useApi } from "../api/client";
-import type { AuditKind } from "../api/types";
+import type { AuditEntry, AuditKind } from "../api/types";
 import { flynn, option } from "../text/command";
 import { capitalize, formatDateTime } from "../text/format";
 import { Badge } from "../ui/Badge";
@@ -55,15 +55,10 @@ export function AuditPage() {
                   </Empty>
                 }
                 columns={{
-                  Event: (entry) => (
-                    <Detailed
-                      detail={[entry.app && `App ${entry.app}`, entry.team && `Team ${entry.team}`]
-                        .filter(Boolean)
-                        .join(" · ")}
-                    >
-                      <span title={entry.request}>{entry.description || entry.request}</span>
-                    </Detailed>
+                  Event: ({ description, request }) => (
+                    <Detailed detail={description && request}>{description || request}</Detailed>
                   ),
+                  Target: (entry) => <Target entry={entry} />,
                   Kind: (entry) => <Badge tone={TONES[entry.kind]}>{capitalize(entry.kind)}</Badge>,
                   Person: (entry) => (
                     <Detailed detail={[entry.address, entry.token].filter(Boolean).join(" · ")}>{entry.actor}</Detailed>
@@ -91,6 +86,16 @@ export function AuditPage() {
         />
       </div>
     </>
+  );
+}
+
+/** A request that concerns several apps has an entry for each, and only the target tells those entries apart. */
+function Target({ entry: { app, team } }: { entry: AuditEntry }) {
+  if (!app && !team) return "–";
+  return (
+    <Detailed detail={app && team && `Team ${team}`}>
+      {app ? "App" : "Team"} <strong>{app || team}</strong>
+    </Detailed>
   );
 }
 

@@ -2,30 +2,32 @@ import { Trash2, UserPlus } from "lucide-react";
 
 import { api, bodyOf, POLL, useApi } from "../api/client";
 import { ROLE_NAMES, whyNotInTeam } from "../api/permissions";
-import { useUser } from "../api/session";
-import type { Grant, Invitation, Role } from "../api/types";
+import { useSession, useUser } from "../api/session";
+import type { Grant, Invitation, Role, SentInvitation } from "../api/types";
 import { useTeams } from "../api/useTeams";
 import { flynn } from "../text/command";
 import { Action } from "../ui/Action";
 import { Check, SelectField } from "../ui/Choice";
 import { CopyBlock } from "../ui/CopyBlock";
 import { EmailField, type FormValues } from "../ui/Form";
+import { Notice } from "../ui/Notice";
 import { Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { RoleField } from "./RoleField";
 
-export function createInvitation(body: Partial<Invitation>): Promise<Invitation> {
+export function createInvitation(body: Partial<Invitation>): Promise<SentInvitation> {
   return bodyOf(api.POST("/invitations", { body }));
 }
 
-export function showLink({ email, url, expires_at }: Invitation) {
+export function showLink({ email, url, expires_at, is_mailed, mail_error }: SentInvitation) {
   return (
     <>
+      {mail_error && <Notice tone="warning">The mail was not sent: {mail_error}</Notice>}
       <p>
-        Send this link to <strong>{email}</strong>. It works once, expires <Time value={expires_at} />, and is not shown
-        again.
+        {is_mailed ? "Flynn has mailed" : "Send"} this link to <strong>{email}</strong>. It works once, expires{" "}
+        <Time value={expires_at} />, and is not shown again.
       </p>
       <CopyBlock label="Invitation link" text={url} />
     </>
@@ -44,6 +46,7 @@ function describePurpose(invitation: Invitation): string {
 
 export function Invite() {
   const user = useUser();
+  const { has_mail } = useSession();
   const teams = useTeams("admin");
   const isForCluster = (value: FormValues) => value("role") === "cluster";
 
@@ -59,7 +62,11 @@ export function Invite() {
       variant="primary"
       disabledReason={whyNotInTeam(user, "admin")}
       title="Invite a person"
-      description="You get a link to pass on. Flynn does not send it."
+      description={
+        has_mail
+          ? "Flynn mails a link to this person, and shows it to you too."
+          : "You get a link to pass on, because the cluster has no mail server."
+      }
       submitLabel="Create invitation"
       command={(value) =>
         flynn(

@@ -7,6 +7,8 @@ import { Action } from "../ui/Action";
 import { EmailField } from "../ui/Form";
 import { Empty } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
+import { rotateExposed } from "./footprint";
+import { FootprintReview } from "./FootprintReview";
 import { createInvitation, showLink } from "./Invitations";
 import { RoleField } from "./RoleField";
 import type { Scope } from "./scope";
@@ -37,6 +39,12 @@ export function Members({ scope, grants }: { scope: Scope; grants: Grant[] }) {
 
 function MemberActions({ scope, grant: { email, role } }: { scope: Scope; grant: Grant }) {
   const loss = scope.kind === "team" ? `access to all apps of ${scope.name}` : `this role for ${scope.name}`;
+  const subject = { email, [scope.kind]: scope.name };
+
+  async function remove(rotates: boolean) {
+    await scope.revoke(email);
+    if (rotates) await rotateExposed(subject);
+  }
 
   return (
     <>
@@ -59,10 +67,12 @@ function MemberActions({ scope, grant: { email, role } }: { scope: Scope; grant:
         description={`This person and their tokens lose ${loss}. The account stays.`}
         submitLabel="Remove"
         isDestructive
-        command={() => scope.revokeCommand(email)}
-        run={() => scope.revoke(email)}
+        command={(value) => scope.revokeCommand(email, Boolean(value("rotate")))}
+        run={(value) => remove(Boolean(value("rotate")))}
         success={`Removed ${email}.`}
-      />
+      >
+        <FootprintReview {...subject} />
+      </Action>
     </>
   );
 }
@@ -84,7 +94,7 @@ export function AddMember({ scope }: { scope: Scope }) {
       icon={UserPlus}
       disabledReason={scope.disabledReason}
       title={`Add a person to ${scope.name}`}
-      description="For a person without an account, you get an invitation link to pass on."
+      description="A person without an account needs an invitation, and you get its link."
       submitLabel="Add person"
       command={(value) => scope.grantCommand(value("email"), value("role"))}
       run={(value) => grantOrInvite(value("email"), value("role") as Role)}

@@ -7,11 +7,14 @@ import { flynn } from "../text/command";
 import { capitalize } from "../text/format";
 import { Action } from "../ui/Action";
 import { Badge } from "../ui/Badge";
+import type { FormValues } from "../ui/Form";
 import { PageHeading } from "../ui/Page";
 import { SearchBox } from "../ui/SearchBox";
 import { Empty, Loaded } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { useParameter } from "../ui/useParameter";
+import { rotateExposed } from "./footprint";
+import { FootprintReview } from "./FootprintReview";
 import { createInvitation, describeGrant, Invitations, Invite, showLink } from "./Invitations";
 
 function describeLogin(user: User): string {
@@ -92,18 +95,34 @@ function PersonActions({ user: { email, is_admin } }: { user: User }) {
   const person = { params: { path: { email } } };
   const verb = is_admin ? "Demote" : "Promote";
 
+  async function reset(value: FormValues) {
+    const invitation = await createInvitation({ email, is_reset: true });
+    if (value("rotate")) await rotateExposed({ email });
+    return invitation;
+  }
+
+  async function remove(value: FormValues) {
+    await api.DELETE("/users/{email}", person);
+    if (value("rotate")) await rotateExposed({ email });
+  }
+
   return (
     <>
       <Action
         icon={KeyRound}
-        title={`Reset the password of ${email}`}
-        description="You get a link that sets a new password and removes the second factor."
-        submitLabel="Create link"
-        command={() => flynn("user", "reset", email)}
-        run={() => createInvitation({ email, is_reset: true })}
+        // A reset of one's own account would end this login before the link is shown.
+        disabledReason={reason}
+        title={`Reset the account of ${email}`}
+        description="The password, second factor, single sign-on, logins and tokens of this person end at once. You get a link that sets a new password."
+        submitLabel="Reset account"
+        isDestructive
+        command={(value) => flynn("user", "reset", Boolean(value("rotate")) && "--rotate", email)}
+        run={reset}
         showResult={showLink}
-        success="Created the link."
-      />
+        success="Reset the account."
+      >
+        <FootprintReview email={email} />
+      </Action>
       <Action
         icon={is_admin ? ShieldMinus : ShieldPlus}
         disabledReason={reason}
@@ -125,10 +144,12 @@ function PersonActions({ user: { email, is_admin } }: { user: User }) {
         description="The account is deleted with its roles, tokens and logins. Scripts that use its tokens stop working."
         submitLabel="Remove person"
         isDestructive
-        command={() => flynn("user", "remove", email)}
-        run={() => api.DELETE("/users/{email}", person)}
+        command={(value) => flynn("user", "remove", Boolean(value("rotate")) && "--rotate", email)}
+        run={remove}
         success={`Removed ${email}.`}
-      />
+      >
+        <FootprintReview email={email} />
+      </Action>
     </>
   );
 }

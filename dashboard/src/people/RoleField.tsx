@@ -7,7 +7,7 @@ import { Check } from "../ui/Choice";
 const ROLES = [
   ["viewer", "Sees apps, logs and metrics, but no secrets. Changes nothing."],
   ["developer", "Also deploys, scales, runs commands and reads secrets."],
-  ["admin", "Also deletes and protects apps, and gives roles."],
+  ["admin", "Also deletes apps and their data, protects apps, and gives roles."],
 ] as const;
 
 export function RoleField({ initial = "developer", children }: { initial?: Role; children?: ReactNode }) {

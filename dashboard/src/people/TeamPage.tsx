@@ -1,7 +1,7 @@
 import { Link, useNavigate, useParams } from "react-router";
 
 import { api, POLL_SLOWLY, useApi } from "../api/client";
-import { whyNotAdministrator } from "../api/permissions";
+import { hasRole, whyNotAdministrator } from "../api/permissions";
 import { useUser } from "../api/session";
 import type { Team } from "../api/types";
 import { flynn } from "../text/command";
@@ -11,15 +11,19 @@ import { PageHeading, Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
 import { Facts } from "../ui/Table";
 import { AddMember, Members } from "./Members";
+import { NewToken } from "./NewToken";
 import { describeUsage } from "./quota";
 import { teamScope } from "./scope";
+import { TeamRules } from "./TeamRules";
+import { Tokens } from "./Tokens";
 
 const MEGABYTE = 2 ** 20;
 
 export function TeamPage() {
   const { team: name = "" } = useParams();
   const query = useApi("get", "/teams/{team}", { params: { path: { team: name } } }, POLL_SLOWLY);
-  const scope = teamScope(name, useUser());
+  const user = useUser();
+  const scope = teamScope(name, user);
 
   return (
     <>
@@ -52,6 +56,16 @@ export function TeamPage() {
             <Section title="Members" actions={<AddMember scope={scope} />}>
               <Members scope={scope} grants={team.members} />
             </Section>
+            {hasRole(user, "admin", name) && (
+              <Section
+                title="Tokens"
+                description="These tokens belong to the team, so they keep working when a member leaves."
+                actions={<NewToken team={name} />}
+              >
+                <Tokens team={name} />
+              </Section>
+            )}
+            <TeamRules team={name} />
           </>
         )}
       </Loaded>
@@ -124,7 +138,7 @@ function DeleteTeam({ team: { name, apps } }: { team: Team }) {
       label="Delete team"
       disabledReason={reason}
       title={`Delete ${name}`}
-      description="The team's roles, invitations and quota are lost. Its members keep their accounts."
+      description="The team's roles, invitations, tokens, quota and reserved domains are lost. Its members keep their accounts."
       submitLabel="Delete team"
       isDestructive
       command={() => flynn("team", "delete", name)}

@@ -11,7 +11,7 @@ export interface Scope {
   grant: (email: string, role: Role) => Promise<unknown>;
   revoke: (email: string) => Promise<unknown>;
   grantCommand: (email: string, role: string) => string;
-  revokeCommand: (email: string) => string;
+  revokeCommand: (email: string, rotates: boolean) => string;
 }
 
 export function teamScope(team: string, user: User): Scope {
@@ -23,7 +23,7 @@ export function teamScope(team: string, user: User): Scope {
       api.PUT("/teams/{team}/members/{email}", { params: { path: { team, email } }, body: { role } }),
     revoke: (email) => api.DELETE("/teams/{team}/members/{email}", { params: { path: { team, email } } }),
     grantCommand: (email, role) => flynn("team", "add", "--role", role, team, email),
-    revokeCommand: (email) => flynn("team", "remove", team, email),
+    revokeCommand: (email, rotates) => flynn("team", "remove", rotates && "--rotate", team, email),
   };
 }
 
@@ -36,6 +36,6 @@ export function appScope(app: AppSummary): Scope {
       api.PUT("/apps/{app}/access/{email}", { params: { path: { app: app.id, email } }, body: { role } }),
     revoke: (email) => api.DELETE("/apps/{app}/access/{email}", { params: { path: { app: app.id, email } } }),
     grantCommand: (email, role) => flynnApp(app, "access", "add", "--role", role, email),
-    revokeCommand: (email) => flynnApp(app, "access", "remove", email),
+    revokeCommand: (email, rotates) => flynnApp(app, "access", "remove", rotates && "--rotate", email),
   };
 }

@@ -2,16 +2,16 @@ import { Link } from "react-router";
 
 import { api, ofApp, useApi } from "../api/client";
 import { whyNot } from "../api/permissions";
-import { useTeams } from "../api/useTeams";
 import { useApp } from "../app/useApp";
 import { AddMember, Members } from "../people/Members";
 import { appScope } from "../people/scope";
 import { flynnApp } from "../text/command";
 import { Action } from "../ui/Action";
 import { Badge } from "../ui/Badge";
-import { SelectField } from "../ui/Choice";
 import { Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
+import { Links } from "./Links";
+import { MoveApp } from "./MoveApp";
 
 export function AccessPage() {
   const app = useApp();
@@ -28,6 +28,7 @@ export function AccessPage() {
       >
         <Loaded query={access}>{({ grants }) => <Members scope={appScope(app)} grants={grants} />}</Loaded>
       </Section>
+      <Links />
       <Protection />
       <Owner />
     </>
@@ -66,7 +67,6 @@ function Protection() {
 
 function Owner() {
   const app = useApp();
-  const others = useTeams("developer").data?.filter((team) => team !== app.team) ?? [];
 
   return (
     <Section
@@ -76,22 +76,7 @@ function Owner() {
           The team <Link to={`/teams/${app.team}`}>{app.team}</Link> owns this app.
         </>
       }
-      actions={
-        <Action
-          label="Move app"
-          disabledReason={
-            whyNot(app, "manage") ?? (others.length === 0 ? "You have no other team to move the app to." : undefined)
-          }
-          title={`Move ${app.name}`}
-          description={`The members of ${app.team} lose their access, and the members of the new team gain access.`}
-          submitLabel="Move app"
-          command={(value) => flynnApp(app, "access", "move", value("team"))}
-          run={(value) => api.POST("/apps/{app}/access", { ...ofApp(app), body: { team: value("team") } })}
-          success={`Moved ${app.name}.`}
-        >
-          <SelectField name="team" label="New team" options={others} />
-        </Action>
-      }
+      actions={<MoveApp />}
     />
   );
 }

@@ -3,6 +3,7 @@ import { Database, Trash2, Unlink } from "lucide-react";
 import { Link } from "react-router";
 
 import { api, bodyOf, ofApp, POLL_SLOWLY, useApi } from "../api/client";
+import { whyNot } from "../api/permissions";
 import type { ResourceAttachment } from "../api/types";
 import { useApp } from "../app/useApp";
 import { RecentlyDeleted } from "../apps/RecentlyDeleted";
@@ -17,6 +18,7 @@ import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { AddDatabase } from "./AddDatabase";
 import { RestoreDatabase } from "./backups/RestoreDatabase";
+import { RotatePassword, Rotations } from "./DatabaseCredentials";
 import { databaseName, describeServer, ENGINES, isShared, removeDatabase, whyNotChange } from "./databases";
 
 function urlVariable({ resource, provider_name, is_main, name }: ResourceAttachment): string {
@@ -58,6 +60,7 @@ export function DatabasesPage() {
               }}
               actions={(row) => (
                 <>
+                  {row.provider_name in ENGINES && <RotatePassword attachment={row} />}
                   {row.provider_name in ENGINES && <RestoreDatabase attachment={row} />}
                   <RemoveDatabase attachment={row} />
                 </>
@@ -66,6 +69,7 @@ export function DatabasesPage() {
           )}
         </Loaded>
       </Section>
+      <Rotations />
       <RecentlyDeleted app={app} />
     </>
   );
@@ -124,6 +128,10 @@ function RemoveDatabase({ attachment }: { attachment: ResourceAttachment }) {
     <Action
       key="delete"
       {...common}
+      // Another provider destroys the data at once.
+      disabledReason={
+        common.disabledReason ?? (attachment.provider_name in ENGINES ? undefined : whyNot(app, "delete"))
+      }
       icon={Trash2}
       title={`Delete ${name}`}
       description={`The app restarts without this database. All of its data is deleted ${attachment.provider_name in ENGINES ? "after seven days" : "at once"}.`}

@@ -16,6 +16,7 @@ import { Section } from "../ui/Page";
 import { Empty, Loaded } from "../ui/States";
 import { Detailed, Facts } from "../ui/Table";
 import { Time } from "../ui/Time";
+import { HostKeys } from "./HostKeys";
 
 export function RepositoryPage() {
   const query = useApi("get", "/apps/{app}/repository", ofApp(useApp()), POLL);
@@ -56,6 +57,7 @@ export function RepositoryPage() {
         </Loaded>
       </Section>
       {repository && <Instructions repository={repository} />}
+      <HostKeys />
     </>
   );
 }
@@ -94,7 +96,7 @@ function Connect({ repository }: { repository: Repository | undefined }) {
         rows={2}
         isRequired={false}
         defaultValue={repository?.known_hosts}
-        hint="Paste the output of ssh-keyscan, and Flynn accepts no other server."
+        hint="Paste the output of ssh-keyscan. Otherwise Flynn remembers the first key that it sees."
       />
     </Action>
   );

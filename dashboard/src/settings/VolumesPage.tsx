@@ -172,7 +172,7 @@ function StoredData() {
             actions={({ id, path = "" }) => (
               <Action
                 icon={Trash2}
-                disabledReason={whyNot(app, "deploy")}
+                disabledReason={whyNot(app, "delete")}
                 title={`Delete the data of ${path}`}
                 description={`All files and snapshots of the volume ${id} are deleted for good. A volume that a job uses cannot be deleted.`}
                 submitLabel="Delete data"

@@ -58,6 +58,13 @@ export async function addDatabase(app: AppSummary, provider: string, name: strin
   }
 }
 
+/** Starts the operation that gives a database a new password. `app` is the id or the name of one of its apps. */
+export async function rotatePassword(app: string, id: string, isImmediate = false) {
+  await api.POST("/apps/{app}/resources/{id}/rotate", {
+    params: { path: { app, id }, query: { immediate: isImmediate } },
+  });
+}
+
 /** Takes a database from the app, and deletes it unless another app uses it. */
 export async function removeDatabase(app: AppSummary, attachment: ResourceAttachment) {
   const { provider = "", id = "" } = attachment.resource;

@@ -6,6 +6,7 @@ import { Banner } from "../ui/Banner";
 import { Toasts } from "../ui/toast";
 import { Palette } from "./Palette";
 import { Sidebar } from "./Sidebar";
+import { UnmetLoginRules } from "./UnmetLoginRules";
 import "./shell.css";
 
 /** The frame around the pages of a person who is logged in. */
@@ -33,6 +34,7 @@ export function Shell() {
             This page may be out of date.
           </Banner>
         )}
+        <UnmetLoginRules />
         <Outlet />
       </main>
       {isSearching && <Palette onClose={() => setSearching(false)} />}

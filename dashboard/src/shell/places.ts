@@ -33,7 +33,7 @@ export const APP_SETTINGS = [
   { path: "/settings/backups", label: "Backups", keywords: "copies restore" },
   { path: "/settings/schedules", label: "Scheduled jobs", keywords: "cron" },
   { path: "/settings/repository", label: "Deploy on push", keywords: "git repository webhook" },
-  { path: "/settings/access", label: "Access", keywords: "roles protect" },
+  { path: "/settings/access", label: "Access", keywords: "roles protect links network move" },
   { path: "/settings/general", label: "General", keywords: "maintenance rename delete" },
 ];
 

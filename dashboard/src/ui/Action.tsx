@@ -33,6 +33,8 @@ interface TriggerProps {
   icon?: LucideIcon;
   variant?: Variant;
   disabledReason?: string;
+  /** Resets the state that an earlier use of the dialog has left. */
+  onOpen?: () => void;
 }
 
 /** A button that changes something: it opens a dialog that explains the change, asks for input and shows the command. */
@@ -41,6 +43,7 @@ export function Action<Result>({
   icon,
   variant,
   disabledReason,
+  onOpen,
   ...dialog
 }: TriggerProps & DialogProps<Result>) {
   const [isOpen, setOpen] = useState(false);
@@ -53,7 +56,10 @@ export function Action<Result>({
         aria-label={label ? undefined : dialog.title}
         aria-haspopup="dialog"
         disabledReason={disabledReason}
-        onPress={() => setOpen(true)}
+        onPress={() => {
+          onOpen?.();
+          setOpen(true);
+        }}
       >
         {label}
       </Button>

@@ -1,10 +1,12 @@
 import { useParams } from "react-router";
 
+import { useApp } from "../../app/useApp";
 import { Badge } from "../../ui/Badge";
 import { Section } from "../../ui/Page";
 import { Loaded } from "../../ui/States";
 import { Facts } from "../../ui/Table";
 import { Time } from "../../ui/Time";
+import { ReadOnlyUser, RotatePassword, Rotations } from "../DatabaseCredentials";
 import { describeServer } from "../databases";
 import { Copies } from "./Copies";
 import { ItemNotFound } from "./ItemNotFound";
@@ -36,13 +38,19 @@ export function DatabasePage() {
 
 function DatabaseDetails({ database }: { database: DatabaseItem }) {
   const { id, name, attachment } = database;
+  const canHaveReadOnlyUser = !useApp().is_system && attachment.provider_name !== "redis";
 
   return (
     <>
       <Section
         title={`Database ${name}`}
         badge={attachment.is_main && <Badge>Main</Badge>}
-        actions={<RestoreDatabase attachment={attachment} label="Restore" />}
+        actions={
+          <>
+            <RotatePassword attachment={attachment} label="Rotate password" />
+            <RestoreDatabase attachment={attachment} label="Restore" />
+          </>
+        }
       >
         <Facts
           facts={{
@@ -52,6 +60,8 @@ function DatabaseDetails({ database }: { database: DatabaseItem }) {
           }}
         />
       </Section>
+      <Rotations />
+      {canHaveReadOnlyUser && <ReadOnlyUser attachment={attachment} />}
       <RestorableTimes id={id} />
       <Copies item={database} description="Each backup makes one copy of this database." />
     </>
