@@ -25,7 +25,7 @@ pub(crate) struct Blobstore<'a> {
 
 impl<'a> Blobstore<'a> {
     pub(crate) async fn of(controller: &'a Client) -> Result<Self, Failure> {
-        let release = controller.app_release(APP).await?;
+        let release = controller.without_secrets().app_release(APP).await?;
         let release = release.ok_or_else(|| Failure::new("the cluster has no blob store"))?;
         Ok(Self { controller, release })
     }

@@ -134,12 +134,12 @@ impl Context {
         }
     }
 
-    /// A client of the cluster's API.
+    /// A client of the cluster's API. It asks for no secrets, because the audit log records each one that a person gets.
     pub(crate) async fn controller(&self) -> Result<Client, Failure> {
         let cluster = self.cluster()?;
         let http = client(cluster, &cluster.controller_url).await?;
         report_if_unresponsive(&http, Timeouts::from_env()?);
-        Ok(Client::authorized(http))
+        Ok(Client::authorized(http).without_secrets())
     }
 }
 
@@ -164,9 +164,9 @@ fn trusted_pin(cluster: &Cluster) -> Result<Option<[u8; 32]>, Failure> {
     Ok(pin(&cluster.tls_pin)?.filter(|_| cluster.oauth_url.is_empty() || cluster.oauth_trust == TRUST_BY_PIN))
 }
 
-/// A client of a cluster's API.
+/// A client of a cluster's API that asks for no secrets.
 pub(crate) async fn controller(cluster: &Cluster) -> Result<Client, Failure> {
-    Ok(Client::authorized(client(cluster, &cluster.controller_url).await?))
+    Ok(Client::authorized(client(cluster, &cluster.controller_url).await?).without_secrets())
 }
 
 /// Returns a client of the cluster's git receiver.

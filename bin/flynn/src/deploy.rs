@@ -1,4 +1,8 @@
 //! Creates and deploys releases.
+//!
+//! Commands read the current release with its values hidden, change it, and send it back. The controller then replaces each hidden
+//! value by that of the same variable in the current release. So a command has to ask for every value that it compares, moves to
+//! another name, or takes from another release.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -6,6 +10,7 @@ use std::time::Duration;
 
 pub(crate) use flynn_controller_client::event_data as data;
 use flynn_controller_client::{Client, DeployError};
+use flynn_types::access::HIDDEN;
 use flynn_types::controller::{DeploymentPhase, DeploymentProgress, NewPendingChange, Release};
 use flynn_types::id::ReleaseId;
 
@@ -163,9 +168,44 @@ pub(crate) async fn create_until(
         _ => controller.create_described_release(&new, description).await?,
     };
 
+    check_hidden_were_filled(controller, &new).await?;
+
     let id = ReleaseId::new(created.id);
     deploy(controller, app, &id, until).await?;
     Ok(id)
+}
+
+/// Fails if a variable that was sent hidden is not in the current release. Another command has removed it since it was read, so
+/// the controller had no value for it, and the app would get the placeholder.
+async fn check_hidden_were_filled(controller: &Client, sent: &Release) -> Result<(), Failure> {
+    if !has_hidden_values(sent) {
+        return Ok(());
+    }
+    let Some(present) = controller.without_secrets().app_release(&sent.app_id).await? else { return Ok(()) };
+
+    match first_unfilled(sent, &present) {
+        Some(name) => Err(Failure::new(format!(
+            "nothing was deployed: the app has no value of {name} that {HIDDEN} could stand for. \
+             If another command has just removed that variable, type this command again"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn first_unfilled<'a>(sent: &'a Release, present: &Release) -> Option<&'a str> {
+    let mut environments = vec![(&sent.env, Some(&present.env))];
+    for (kind, process) in &sent.processes {
+        environments.push((&process.env, present.processes.get(kind).map(|process| &process.env)));
+    }
+
+    for (env, known) in environments {
+        for (name, value) in env {
+            if value == HIDDEN && !known.is_some_and(|known| known.contains_key(name)) {
+                return Some(name);
+            }
+        }
+    }
+    None
 }
 
 /// Replaces all jobs, so that they see a change of the app.
@@ -174,13 +214,14 @@ pub(crate) async fn redeploy(controller: &Client, app: &str, description: &str) 
 }
 
 /// Deploys a change of an app's environment unless it changes nothing, and returns the result. First waits for a running
-/// deployment, which an interrupted command may have started.
+/// deployment, which an interrupted command may have started. `change` gets all real values.
 pub(crate) async fn change_env(
     controller: &Client,
     app: &str,
     change: impl FnOnce(&mut BTreeMap<String, String>),
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let release = base(controller, app).await?;
+    let release = base(&controller.with_all_secrets(), app).await?;
+    check_revealed(controller, &release).await?;
     let mut env = release.env.clone();
     change(&mut env);
     if env != release.env {
@@ -237,9 +278,55 @@ pub(crate) fn show_step(text: &str) {
 
 /// Fails with the missing role if the release has hidden values, which a command must not pass on as the real ones.
 pub(crate) async fn check_revealed(controller: &Client, release: &Release) -> Result<(), Failure> {
-    let of_processes = release.processes.values().flat_map(|process| process.env.values());
-    if release.env.values().chain(of_processes).any(|value| value == flynn_types::access::HIDDEN) {
+    if has_hidden_values(release) {
         controller.check_may_reveal(&release.app_id).await?;
     }
     Ok(())
+}
+
+/// Like [`check_revealed`], for the value of one variable that the command has asked for.
+pub(crate) async fn check_value_revealed(controller: &Client, app: &str, value: &str) -> Result<(), Failure> {
+    if value == HIDDEN {
+        controller.check_may_reveal(app).await?;
+    }
+    Ok(())
+}
+
+fn has_hidden_values(release: &Release) -> bool {
+    let of_processes = release.processes.values().flat_map(|process| process.env.values());
+    release.env.values().chain(of_processes).any(|value| value == HIDDEN)
+}
+
+/// Like [`current`], with the values of the variables whose names `is_needed` accepts.
+pub(crate) async fn current_with(
+    controller: &Client,
+    app: &str,
+    is_needed: impl Fn(&str) -> bool,
+) -> Result<Release, Failure> {
+    let release = current(controller, app).await?;
+    let hidden = release.env.iter().filter(|(name, value)| *value == HIDDEN && is_needed(name));
+    let names: Vec<_> = hidden.map(|(name, _)| name.as_str()).collect();
+    if names.is_empty() { Ok(release) } else { current(&controller.with_secrets(&names), app).await }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_hidden_value_needs_the_same_variable_in_the_current_release() {
+        let release = |json| serde_json::from_value::<Release>(json).unwrap();
+        let present = release(json!({ "env": { "A": HIDDEN }, "processes": { "web": { "env": { "B": HIDDEN } } } }));
+
+        for (sent, unfilled) in [
+            (json!({ "env": { "A": HIDDEN, "NEW": "1" }, "processes": { "web": { "env": { "B": HIDDEN } } } }), None),
+            (json!({ "env": { "B": HIDDEN } }), Some("B")),
+            (json!({ "processes": { "web": { "env": { "A": HIDDEN } } } }), Some("A")),
+            (json!({ "processes": { "worker": { "env": { "B": HIDDEN } } } }), Some("B")),
+        ] {
+            assert_eq!(first_unfilled(&release(sent), &present), unfilled);
+        }
+    }
 }

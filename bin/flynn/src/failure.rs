@@ -31,6 +31,11 @@ impl Failure {
         Self::new(format!("{NOT_FOUND}: {detail}"))
     }
 
+    /// The controller lacks the endpoint for an activity such as `list logins`.
+    pub(crate) fn outdated_cluster(activity: &str) -> Self {
+        Self::new(format!("this cluster cannot {activity}: update it"))
+    }
+
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self::Message { text: text.into(), hint: None }
     }

@@ -36,6 +36,11 @@ pub(crate) fn secret(question: &str) -> Result<String, Failure> {
     if text.is_empty() { Err(Failure::new("there is no password")) } else { Ok(text) }
 }
 
+/// Whether a person can see a question and answer it.
+pub(crate) fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal()
+}
+
 /// Prompts until the user types yes or no. Fails at EOF.
 pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
     let mut prompt = format!("{question} (yes/no): ");

@@ -15,7 +15,9 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let apps = context.controller().await?.apps().await?;
+    let controller = context.controller().await?;
+    let apps = controller.apps().await?;
+    super::people::mention_unmet_login_rules(&controller).await;
     if arguments.has("--json") {
         return output::print_json(&apps);
     }

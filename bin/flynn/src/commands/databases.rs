@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use flynn_controller_client::Client;
 use flynn_types::controller::{NewJob, Release};
 
-use crate::attach;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
+use crate::{attach, deploy};
 
 pub(super) use archived::ARCHIVED_DATABASES;
 
@@ -129,7 +129,10 @@ impl<'a> Database<'a> {
         };
 
         let (app, controller) = (context.app()?, context.controller().await?);
-        let env = super::resource::find(&controller, app, reference).await?.resource.env;
+        let env = super::resource::find(&with_credentials(&controller, variable, tool_env), app, reference)
+            .await?
+            .resource
+            .env;
         Self::of(controller, app, env, variable, kind, tool_env).await
     }
 
@@ -137,7 +140,8 @@ impl<'a> Database<'a> {
     async fn find(context: &'a Context, variable: &str, kind: &str, tool_env: &[&str]) -> Result<Self, Failure> {
         let app = context.app()?;
         let controller = context.controller().await?;
-        let release = controller.current_release(app).await.map_err(|err| match Failure::from(err) {
+        let release = with_credentials(&controller, variable, tool_env).current_release(app).await;
+        let release = release.map_err(|err| match Failure::from(err) {
             Failure::Message { text, hint } => {
                 Failure::Message { text: format!("error getting app release: {text}"), hint }
             }
@@ -155,15 +159,16 @@ impl<'a> Database<'a> {
         kind: &str,
         tool_env: &[&str],
     ) -> Result<Self, Failure> {
-        if env.get(variable).is_some_and(|name| name == flynn_types::access::HIDDEN) {
-            controller.check_may_reveal(app).await?;
-        }
         let name = env.get(variable).cloned().ok_or_else(|| {
             let what = if kind == "redis" { "server" } else { "database" };
             Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))
         })?;
+        deploy::check_value_revealed(&controller, app, &name).await?;
         let tool_env = tool_env.iter().map(|name| Ok(((*name).to_owned(), required(&env, name)?.to_owned())));
         let tool_env = tool_env.collect::<Result<_, Failure>>()?;
+
+        // The tools need only the image of the server, and not its secrets.
+        let controller = controller.without_secrets();
         let appliance = controller.current_release(&name).await?;
         Ok(Self { controller, app, env, appliance, name, tool_env })
     }
@@ -232,6 +237,13 @@ impl<'a> Database<'a> {
         let input = files::source(arguments.value("--file"), arguments.has("--quiet"))?;
         files::restore(&self.controller, self.app, job, input).await
     }
+}
+
+/// Returns a client that asks for the variables with which the tools connect.
+fn with_credentials(controller: &Client, variable: &str, tool_env: &[&str]) -> Client {
+    // The tools of Redis get the password as an argument.
+    let password: &[_] = if variable == "FLYNN_REDIS" { &["REDIS_PASSWORD"] } else { &[] };
+    controller.with_secrets(&[&[variable], tool_env, password].concat())
 }
 
 /// Adds a volume for the job's temporary files, which are as large as a dump.

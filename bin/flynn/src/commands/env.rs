@@ -56,13 +56,15 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             Ok(())
         }
         ["get"] => {
-            let release = controller.app_release(app).await?;
+            let name = arguments.value("<var>").unwrap_or_default();
+            let release = controller.with_secrets(&[name]).app_release(app).await?;
             let release = release.ok_or_else(|| Failure::new("no app release found"))?;
-            deploy::check_revealed(&controller, &release).await?;
-            output::print_line(get(&release, kind, arguments.value("<var>").unwrap_or_default())?)
+            let value = get(&release, kind, name)?;
+            deploy::check_value_revealed(&controller, app, value).await?;
+            output::print_line(value)
         }
         _ => {
-            let Some(release) = controller.app_release(app).await? else {
+            let Some(release) = controller.with_all_secrets().app_release(app).await? else {
                 if let Some(hint) = deploy::missing_app_hint(context).await {
                     output::message(&format!("hint: {hint}"));
                 }

@@ -37,7 +37,7 @@ const EXCLUDED_VARIABLE: &str = "REDIS_PASSWORD";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let name = context.app()?;
-    let controller = context.controller().await?;
+    let controller = context.controller().await?.with_all_secrets();
     let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     let to_error = |failure| match failure {
         Failure::Message { text, .. } => Failure::new(format!("error creating export file: {text}")),

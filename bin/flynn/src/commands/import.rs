@@ -217,7 +217,7 @@ impl Import<'_> {
 
             let member = format!("{}.{}", saved.name, database.member);
             let dump = self.archive.member(&member).ok_or_else(|| Failure::new(format!("missing {member}")))?;
-            let resource = controller.add_resource(app, database.provider, &saved.name).await?;
+            let resource = controller.with_all_secrets().add_resource(app, database.provider, &saved.name).await?;
             database
                 .restore(controller, app, &resource.env, Box::new(ProgressIo::new(dump, self.quiet)), self.jobs)
                 .await?;
@@ -241,13 +241,11 @@ impl Import<'_> {
 
     async fn provision(&self, provider: &str, release: &mut Release) -> Result<(), Failure> {
         let request = ResourceReq { apps: vec![self.app.id.clone()], config: None };
-        let provisioned =
-            self.controller.create_resource(provider, &request).await.map_err(|err| match err.is_not_found() {
-                true => {
-                    Failure::new(format!("the app has a database of {provider}, and the cluster has no such provider"))
-                }
-                false => err.into(),
-            })?;
+        let provisioned = self.controller.with_all_secrets().create_resource(provider, &request).await;
+        let provisioned = provisioned.map_err(|err| match err.is_not_found() {
+            true => Failure::new(format!("the app has a database of {provider}, and the cluster has no such provider")),
+            false => err.into(),
+        })?;
         release.env.extend(provisioned.env);
         Ok(())
     }

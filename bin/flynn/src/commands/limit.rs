@@ -44,7 +44,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let id = deploy::create_until(&controller, app, release, "", WaitUntil::of(arguments)).await?;
         return output::print_line(&format!("Created release {id}"));
     }
-    let Some(release) = controller.app_release(app).await? else { return Ok(()) };
+    let shown: &[_] = if arguments.has("--json") { &[] } else { &[SHM_SIZE] };
+    let Some(release) = controller.with_secrets(shown).app_release(app).await? else { return Ok(()) };
     let filter = arguments.value("--process-type");
     if let Some(unknown) = filter.filter(|kind| !release.processes.contains_key(*kind)) {
         return Err(Failure::new(format!("unknown process type {unknown:?}")));

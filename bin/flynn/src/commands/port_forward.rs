@@ -1,9 +1,11 @@
 //! `flynn port-forward`
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Shutdown};
 
 use flynn_controller_client::Client;
-use flynn_types::controller::{NewJob, ResourceAttachment};
+use flynn_types::access::HIDDEN;
+use flynn_types::controller::{NewJob, Resource, ResourceAttachment};
 use flynn_types::init::INIT_PATH;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -89,11 +91,33 @@ async fn of_job(controller: &Client, app: &str, reference: &str) -> Result<(Rela
 }
 
 async fn of_resource(controller: &Client, app: &str, attachment: &ResourceAttachment) -> Result<(Relay, Url), Failure> {
-    let env = &attachment.resource.env;
-    let url = env.values().filter_map(|value| Url::parse(value).ok()).find(|url| url.port().is_some());
-    let url = url.ok_or_else(|| Failure::new("no variable of this resource is a URL with a port"))?;
+    let env = addresses(controller, app, &attachment.resource).await?;
+    let Some(url) = first_url_with_port(&env) else {
+        if env.values().any(|value| value == HIDDEN) {
+            controller.check_may_reveal(app).await?;
+        }
+        return Err(Failure::new("no variable of this resource is a URL with a port"));
+    };
     let release = controller.current_release(env.get("FLYNN_POSTGRES").map_or(app, String::as_str)).await?;
     Ok((Relay::OneOffJob(release.id), url))
+}
+
+/// Returns a resource's variables with the values that lead to its server.
+async fn addresses(controller: &Client, app: &str, resource: &Resource) -> Result<BTreeMap<String, String>, Failure> {
+    let all: Vec<_> = resource.env.keys().map(String::as_str).collect();
+    let mut usual = all.clone();
+    usual.retain(|name| name.ends_with("_URL") || *name == "FLYNN_POSTGRES");
+
+    let env = super::resource::find(&controller.with_secrets(&usual), app, &resource.id).await?.resource.env;
+    if first_url_with_port(&env).is_some() {
+        return Ok(env);
+    }
+    // An operator's own provider may have its address under any name.
+    Ok(super::resource::find(&controller.with_secrets(&all), app, &resource.id).await?.resource.env)
+}
+
+fn first_url_with_port(env: &BTreeMap<String, String>) -> Option<Url> {
+    env.values().filter_map(|value| Url::parse(value).ok()).find(|url| url.port().is_some())
 }
 
 async fn forward(

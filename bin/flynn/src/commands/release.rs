@@ -52,7 +52,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let id = resolve(&controller, app, arguments.value("<id>")).await?;
     let id = id.as_deref();
     match arguments.command()[..] {
-        ["show"] => show(&controller, &find_release(&controller, app, id).await?, arguments.has("--json")).await,
+        ["show"] => {
+            let release = find_release(&controller.with_all_secrets(), app, id).await?;
+            show(&controller, &release, arguments.has("--json")).await
+        }
         ["add"] => {
             let image: Artifact = read_json(arguments.value("<image>").unwrap_or_default())?;
             let mut release = deploy::base(&controller, app).await?;
@@ -65,7 +68,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["update"] => {
             let changes = read_json(arguments.value("<file>").unwrap_or_default())?;
             deploy::wait_until_idle(&controller, app).await?;
-            let base = find_release(&controller, app, id).await?;
+            let mut base = find_release(&controller, app, id).await?;
+            if id.is_some() && !arguments.has("--clean") {
+                base = with_own_values(&controller, app, base).await?;
+            }
             create(&controller, app, merge::merged(base, &changes, arguments.has("--clean"))?).await?;
             if arguments.has("--clean") {
                 // The file replaces all variables, also those that were collected with `--no-restart`.
@@ -81,10 +87,25 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
                 || !output::is_wide(arguments);
             match if is_plain { None } else { controller.history(app).await? } {
                 Some(entries) => history::print(&entries, arguments.has("--json")),
+                // The JSON has the variables of every release.
+                None if arguments.has("--json") => list(&controller.with_all_secrets().releases(app).await?, arguments),
                 None => list(&controller.releases(app).await?, arguments),
             }
         }
     }
+}
+
+/// Reads the values of a release that the user has named. In place of hidden ones, the controller would put those of the current
+/// release.
+async fn with_own_values(controller: &Client, app: &str, release: Release) -> Result<Release, Failure> {
+    let is_current = controller.app(app).await?.is_some_and(|app| app.release_id == release.id);
+    if is_current && controller.pending_changes(app).await?.unwrap_or_default().is_empty() {
+        return Ok(release);
+    }
+
+    let release = find_release(&controller.with_all_secrets(), app, Some(&release.id)).await?;
+    deploy::check_revealed(controller, &release).await?;
+    Ok(release)
 }
 
 async fn create(controller: &Client, app: &str, release: Release) -> Result<(), Failure> {

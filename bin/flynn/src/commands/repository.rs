@@ -11,15 +11,19 @@ use crate::{text_file, times};
 pub(super) const HELP: &str = "usage: flynn repository [--json]
        flynn repository connect [--json] [--branch <branch>] [--known-hosts <file>] <url>
        flynn repository disconnect
+       flynn repository forget-hosts
 
 Deploy each push to a branch at GitHub, GitLab, Gitea or Forgejo
 
 `connect` prints a deploy key and a webhook to add to the repository. A private repository needs
 its SSH address. Connecting again keeps the key and the webhook, and shows the secret again.
 
+Without --known-hosts, the cluster remembers the SSH key that a server shows at the first fetch, and
+refuses any other. `flynn repository` shows its fingerprint. `forget-hosts` accepts a new key.
+
 Options:
   --branch=<branch>     the default is main
-  --known-hosts=<file>  the server's SSH keys, from ssh-keyscan; without them, any server is trusted
+  --known-hosts=<file>  the server's SSH keys, from ssh-keyscan
   --json                as JSON
 ";
 
@@ -35,14 +39,35 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             controller.disconnect_repository(app).await?;
             None
         }
+        ["forget-hosts"] => {
+            let forgotten = controller.forget_host_keys(app).await?;
+            forgotten.ok_or_else(|| Failure::outdated_cluster("remember the SSH keys of git servers"))?;
+            return output::print_line(&format!(
+                "{app} knows no git server now. The next fetch remembers the key that the server shows."
+            ));
+        }
         _ => controller.repository(app).await?,
     };
 
-    match repository {
-        _ if arguments.has("--json") => output::print_json(&repository),
-        Some(repository) => print(repository),
-        None => output::print_line(&format!("{app} is connected to no repository.")),
+    // `flynn deploy git URL` leaves keys too, without a connected repository.
+    let is_disconnected = arguments.has("disconnect");
+    let host_keys = if is_disconnected { Vec::new() } else { controller.host_keys(app).await? };
+    if arguments.has("--json") {
+        let mut json = serde_json::json!(repository);
+        if json.is_object() {
+            json["host_keys"] = serde_json::json!(host_keys);
+        }
+        return output::print_json(&json);
     }
+
+    match repository {
+        Some(repository) => print(repository)?,
+        None => output::print_line(&format!("{app} is connected to no repository."))?,
+    }
+    for key in host_keys {
+        output::print_line(&format!("{:15}{} {} {}", "Host key:", key.host, key.algorithm, key.fingerprint))?;
+    }
+    Ok(())
 }
 
 fn settings(arguments: &Arguments) -> Result<RepositorySettings, Failure> {

@@ -2,6 +2,7 @@
 
 mod add;
 mod copy;
+mod credentials;
 mod relocate;
 mod restore;
 pub(super) mod usage;
@@ -11,11 +12,13 @@ use std::io::IsTerminal as _;
 use std::slice;
 
 use flynn_controller_client::Client;
+use flynn_types::access::Action;
 use flynn_types::controller::{Resource, ResourceAttachment};
-use flynn_types::engine::{Engine, ResourceOptions, TenantId};
+use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
 use flynn_types::operation::former_name;
 use flynn_types::resource::{ResourceType, parse_value};
 
+pub(super) use self::credentials::rotate;
 pub(super) use self::variables::explain;
 use crate::context::Context;
 use crate::deploy::WaitUntil;
@@ -32,6 +35,9 @@ pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource move <resource> [--dedicated] [--memory <size>]
        flynn resource restore [--at <time>] [--backup <id>] [--as <name>] [--replace]
                               [--dedicated] [--memory <size>] [<resource>]
+       flynn resource rotate [--immediate] [-y] <resource>
+       flynn resource read-only [--json] <resource>
+       flynn resource read-only --remove <resource>
        flynn resource info <resource> [--json]
        flynn resource limit <resource> <name>=<val>...
        flynn resource attach <resource> [--as <name>]
@@ -57,11 +63,17 @@ The cluster finishes a move if you leave; `flynn operation` follows and cancels 
 With --replace, the cluster then restarts the app on the copy, and switches back if the app does
 not start. If the resource's server is lost, add --dedicated.
 
+`rotate` gives a database a new password and restarts the apps that use it. The new password works
+before the old one ends, so no request fails. `read-only` prints the address of a user who cannot
+change the data, and creates that user the first time. A rotation changes its password too.
+
 Options:
   --at=<time>      such as '10 minutes ago' or 2030-06-30T14:05:00Z; `info` shows the range
   --backup=<id>    one that `flynn -a APP backup` lists
   --replace        switch the app to the copy, and keep the old resource attached
-  --purge          delete the data at once
+  --immediate      end the old password first; requests fail until the apps have restarted
+  --remove         remove the read-only user
+  --purge          delete the data at once, which needs the right to delete the app
   --as=<name>      the prefix of its variables, as in ANALYTICS_DATABASE_URL
   --dedicated      in servers of its own; a redis always has its own
   --memory=<size>  for each of those servers, such as 2GB
@@ -84,6 +96,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["clone"] => copy::clone(&controller, app, reference.unwrap_or_default(), name, options(arguments)?).await,
         ["move"] => relocate::run(&controller, app, reference.unwrap_or_default(), options(arguments)?).await,
         ["restore"] => restore::run(&controller, app, arguments, options(arguments)?).await,
+        ["rotate"] => credentials::confirm_and_rotate(&controller, app, arguments).await,
+        ["read-only"] => credentials::read_only(&controller, app, arguments).await,
         ["info"] => usage::show(context, reference, arguments.has("--json")).await,
         ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
         ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
@@ -170,7 +184,7 @@ fn is_called(attachment: &ResourceAttachment, reference: &str) -> bool {
         || (attachment.is_main && attachment.provider_name == reference)
 }
 
-fn label(attachment: &ResourceAttachment) -> &str {
+pub(super) fn label(attachment: &ResourceAttachment) -> &str {
     if attachment.name.is_empty() { &attachment.provider_name } else { &attachment.name }
 }
 
@@ -185,7 +199,7 @@ pub(super) async fn find(controller: &Client, app: &str, reference: &str) -> Res
 
 async fn list(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.has("--json") {
-        return output::print_json(&controller.resources(app).await?);
+        return output::print_json(&controller.with_all_secrets().resources(app).await?);
     }
     // Scripts depend on the columns that a pipe gets, with and without --wide.
     let in_pipe = if arguments.has("--wide") { 5 } else { 3 };
@@ -193,15 +207,24 @@ async fn list(controller: &Client, app: &str, arguments: &Arguments) -> Result<(
     let mut table =
         Table::with_header(["ID", "Provider ID", "Provider Name", "Name", "Main", "Variable"].into_iter().take(shown));
     for attachment in all(controller, app).await? {
-        // The others are variants, such as the address of a pool.
-        let urls = attachment.variables().into_keys().filter(|name| name.ends_with("_URL"));
-        let variable = urls.min_by_key(String::len).unwrap_or_default();
+        let variable = address_variable(attachment.variables().keys()).unwrap_or_default().to_owned();
 
         let ResourceAttachment { resource, provider_name, name, is_main } = attachment;
         let cells = [resource.id, resource.provider_id, provider_name, name, is_main.to_string(), variable];
         table.row(cells.into_iter().take(shown).map(Cell::from));
     }
     table.print()
+}
+
+/// Returns the name of a resource's URL. The longer ones are variants, such as the address of a pool.
+fn address_variable<'a>(names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
+    names.map(String::as_str).filter(|name| name.ends_with("_URL")).min_by_key(|name| name.len())
+}
+
+/// Whether the resource is in a server of this cluster. Only then can the cluster rotate its password and keep its deleted data.
+pub(super) fn is_in_cluster(attachment: &ResourceAttachment) -> bool {
+    let is_tenant = TenantId::parse(&attachment.resource.external_id).is_some();
+    Engine::of_provider(&attachment.provider_name).is_some_and(|engine| is_tenant || engine.provider == PLATFORM_SERVER)
 }
 
 async fn check_provider(controller: &Client, provider: &str) -> Result<String, Failure> {
@@ -278,21 +301,37 @@ async fn deploy_attachments(
     resources: &[Resource],
     until: WaitUntil,
 ) -> Result<String, Failure> {
-    let attachments = all(controller, app).await?;
+    // The controller fills in the hidden values of the resources that it manages. All others have to be read.
+    let is_managed = is_managed(controller, app).await?;
+    let reader = if is_managed { controller.clone() } else { with_values_of(controller, resources) };
+    let attachments = all(&reader, app).await?;
     let mut release = deploy::base(controller, app).await?;
-    let lacks_variables = release.id.is_empty() || !is_managed(controller, app).await?;
+    let lacks_variables = release.id.is_empty() || !is_managed;
 
     let mut labels = Vec::new();
     for resource in resources {
-        let attachment = attachments.iter().find(|it| it.resource.id == resource.id).cloned().unwrap_or_default();
+        let attachment = attachments.iter().find(|it| it.resource.id == resource.id).cloned();
+        let attachment =
+            attachment.unwrap_or_else(|| ResourceAttachment { resource: resource.clone(), ..Default::default() });
         if lacks_variables {
-            release.env.extend(if attachment.name.is_empty() { resource.env.clone() } else { attachment.variables() });
+            let variables =
+                if attachment.name.is_empty() { attachment.resource.env.clone() } else { attachment.variables() };
+            if !is_managed && let Some(value) = variables.values().next() {
+                deploy::check_value_revealed(controller, app, value).await?;
+            }
+            release.env.extend(variables);
         }
         labels.push(label(&attachment).to_owned());
     }
 
     let description = format!("Attach {}", labels.join(", "));
     Ok(deploy::create_until(controller, app, release, &description, until).await?.to_string())
+}
+
+/// Returns a client that asks for the variables of these resources.
+fn with_values_of(controller: &Client, resources: &[Resource]) -> Client {
+    let names: Vec<_> = resources.iter().flat_map(|resource| resource.env.keys()).map(String::as_str).collect();
+    controller.with_secrets(&names)
 }
 
 async fn promote(controller: &Client, app: &str, reference: &str) -> Result<(), Failure> {
@@ -320,9 +359,12 @@ async fn promote(controller: &Client, app: &str, reference: &str) -> Result<(), 
 async fn detach(controller: &Client, app: &str, attachment: &ResourceAttachment) -> Result<String, Failure> {
     let (resource, description) = (&attachment.resource, format!("Detach {}", label(attachment)));
     if !is_managed(controller, app).await? {
-        let mut release = deploy::base(controller, app).await?;
+        let reader = with_values_of(controller, slice::from_ref(resource));
+        let revealed = reader.resources(app).await?.into_iter().find(|it| it.id == resource.id);
+        let provided = revealed.as_ref().map_or(&resource.env, |it| &it.env);
+        let mut release = deploy::base(&reader, app).await?;
         // Keep the variables that the user has changed since.
-        release.env.retain(|name, value| resource.env.get(name) != Some(value));
+        release.env.retain(|name, value| provided.get(name) != Some(value));
         let release = deploy::create_described(controller, app, release, &description).await?;
         controller.detach_resource(app, resource).await?;
         return Ok(release.to_string());
@@ -374,9 +416,14 @@ async fn remove(
             )));
         }
     }
+
+    // A refusal after the detaching would leave the app without its database.
+    if arguments.has("--purge") || !is_in_cluster(attachment) {
+        controller.check_permission(app, Action::Delete).await?;
+    }
+
     // Scripts have always called this command without an option.
-    let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    if has_terminal
+    if prompt::has_terminal()
         && !arguments.has("--yes")
         && !prompt::confirm(&format!("Delete {} of {app} with all of its data?", label(attachment)))?
     {

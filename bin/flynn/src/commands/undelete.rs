@@ -10,7 +10,7 @@ use crate::usage::Arguments;
 use crate::{deploy, output, prompt, times};
 
 pub(super) const HELP: &str = "usage: flynn undelete [--json]
-       flynn undelete [--as <name>] <name-or-id>
+       flynn undelete [--as <name>] [--team <team>] <name-or-id>
        flynn undelete --purge [-y] <name-or-id>
 
 Bring back an app or a resource that was deleted in the last seven days
@@ -19,10 +19,11 @@ Without arguments, the command lists what can come back. A name stands for the l
 it. A domain that another app has taken meanwhile stays with that app.
 
 Options:
-  --as=<name>  a new name for the app, or the prefix of the resource's variables
-  --purge      delete its data now instead
-  -y, --yes    skip the confirmation prompt
-  --json       as JSON
+  --as=<name>    a new name for the app, or the prefix of the resource's variables
+  --team=<team>  the team for an app whose own team was deleted
+  --purge        delete its data now instead
+  -y, --yes      skip the confirmation prompt
+  --json         as JSON
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -35,7 +36,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let object = object.ok_or_else(|| Failure::new(format!("{reference} is not among what `flynn undelete` lists")))?;
 
     if !arguments.has("--purge") {
-        return undelete(&controller, object, arguments.value("--as").unwrap_or_default()).await;
+        return undelete(&controller, object, arguments).await;
     }
     if arguments.has("--yes") || prompt::confirm(&format!("Delete all data of {reference} for good?"))? {
         controller.purge(&object.id).await?;
@@ -44,8 +45,12 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
-async fn undelete(controller: &Client, object: &DeletedObject, name: &str) -> Result<(), Failure> {
-    let undeleted = controller.undelete(&object.id, name).await?;
+async fn undelete(controller: &Client, object: &DeletedObject, arguments: &Arguments) -> Result<(), Failure> {
+    let name = arguments.value("--as").unwrap_or_default();
+    let undeleted = match arguments.value("--team") {
+        Some(team) => controller.undelete_into_team(&object.id, name, team).await?,
+        None => controller.undelete(&object.id, name).await?,
+    };
     undeleted.warnings.iter().for_each(|warning| output::message(&format!("Warning: {warning}")));
 
     let (app, kind) = (&undeleted.app, &object.kind);

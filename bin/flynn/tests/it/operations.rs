@@ -16,7 +16,7 @@ use crate::rig::{CommandOutput, Home, Rig, listen};
 type Script<'a> = [(&'static str, &'a [Value])];
 
 /// Runs a command for the app `shop`. Also returns the requests that change something.
-async fn against(script: &Script<'_>, words: &[&str]) -> (CommandOutput, Vec<String>) {
+pub(crate) async fn against(script: &Script<'_>, words: &[&str]) -> (CommandOutput, Vec<String>) {
     let responses: Vec<_> = script.iter().map(|(line, all)| (*line, VecDeque::from(all.to_vec()))).collect();
     let state = Arc::new(Mutex::new((responses, Vec::new())));
     let shared = Arc::clone(&state);

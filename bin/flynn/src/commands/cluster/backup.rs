@@ -22,7 +22,7 @@ use crate::{attach, output};
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let recipients: Option<Recipients> = arguments.value("--recipient").map(str::parse).transpose()?;
-    let controller = context.controller().await?;
+    let controller = context.controller().await?.with_all_secrets();
     let target = Target::open(arguments.value("--file"))?;
     let quiet = arguments.has("--quiet");
     output::message("Creating cluster backup...");

@@ -61,7 +61,8 @@ fn check(name: &str, value: &str) -> Result<(), Failure> {
 }
 
 async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
-    let release = deploy::current(&context.controller().await?, BUILD_ENV_APP).await?;
+    let controller = context.controller().await?;
+    let release = deploy::current_with(&controller, BUILD_ENV_APP, |name| name.starts_with(BUILD_ENV_PREFIX)).await?;
     let settings = release.env.iter().filter_map(|(name, value)| Some((name.strip_prefix(BUILD_ENV_PREFIX)?, value)));
     if as_json {
         return output::print_json(&settings.collect::<BTreeMap<_, _>>());

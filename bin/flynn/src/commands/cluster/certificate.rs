@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Each step can be repeated. The routes come first, because the controller checks the certificate there.
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let mut cluster = context.cluster()?.clone();
-    let controller = context.controller().await?;
+    let controller = context.controller().await?.with_secrets(&["DEFAULT_ROUTE_DOMAIN", "TLSCERT"]);
     let domain = controller.current_release("controller").await?.env.remove("DEFAULT_ROUTE_DOMAIN").unwrap_or_default();
     let new = choose(arguments, &domain)?;
     let old = controller.current_release("router").await?.env.remove("TLSCERT").unwrap_or_default();

@@ -18,7 +18,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     let cluster = context.cluster()?.clone();
     let domain = arguments.value("<domain>").unwrap_or_default();
-    let release = controller.current_release("controller").await?;
+    let release = controller.with_secrets(&["DEFAULT_ROUTE_DOMAIN"]).current_release("controller").await?;
     let old = release.env.get("DEFAULT_ROUTE_DOMAIN").cloned().unwrap_or_default();
     let question = format!("Migrate cluster domain from {old:?} to {domain:?}?");
     if !arguments.has("--yes") && !prompt::confirm(&question)? {

@@ -175,6 +175,7 @@ async fn order(
     }
 
     // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
+    let controller = controller.with_secrets(&["AUTH_KEY", "DEFAULT_ROUTE_DOMAIN", "PGDATABASE"]);
     let own = controller.current_release("controller").await?.env;
     let saved = file.map(controller_env).transpose()?.unwrap_or(&own);
     let upload = file.map(upload).transpose()?;

@@ -84,6 +84,7 @@ fn finish(env: &mut Env) {
 
 /// Returns the apps that have the key in the environment of their current release.
 async fn holders(controller: &Client, key: &str) -> Result<Vec<String>, Failure> {
+    let controller = controller.with_all_secrets();
     let mut names = Vec::new();
     for app in controller.apps().await? {
         // The two differ while the app has changes that wait for its next deployment.

@@ -38,7 +38,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
 }
 
 async fn accept_peers(controller: &Client, server: &str) -> Result<(), Failure> {
-    let mut release = deploy::base(controller, server).await?;
+    let mut release = deploy::base(&controller.with_secrets(&["SINGLETON"]), server).await?;
     if release.env.insert("SINGLETON".to_owned(), "false".to_owned()).is_some_and(|before| before == "true") {
         output::print_line("restarting the database, so that it accepts other peers")?;
         deploy::create(controller, server, release).await?;

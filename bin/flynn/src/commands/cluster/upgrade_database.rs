@@ -56,13 +56,14 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 }
 
 async fn image(controller: &Client, version: u32) -> Result<String, Failure> {
-    let mut images = controller.app_release(DATABASES).await?.unwrap_or_default().env;
+    let variable = format!("POSTGRES_{version}_IMAGE_ID");
+    let mut images = controller.with_secrets(&[&variable]).app_release(DATABASES).await?.unwrap_or_default().env;
     let missing = || Failure::new(format!("the cluster has no image of PostgreSQL {version}: update the cluster"));
-    images.remove(&format!("POSTGRES_{version}_IMAGE_ID")).ok_or_else(missing)
+    images.remove(&variable).ok_or_else(missing)
 }
 
 async fn deploy_image(controller: &Client, id: &str, name: Option<&str>) -> Result<(), Failure> {
-    let mut release = deploy::base(controller, PLATFORM_SERVER).await?;
+    let mut release = deploy::base(&controller.with_secrets(&[IMAGE_OVERRIDE]), PLATFORM_SERVER).await?;
     if release.env.remove(IMAGE_OVERRIDE).as_deref() == name {
         return Ok(());
     }

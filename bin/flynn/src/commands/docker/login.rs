@@ -21,9 +21,10 @@ pub(super) async fn set(context: &Context, registry: &str, user: Option<&str>) -
         Ok::<_, Failure>(Login { user: user.to_owned(), password: password.into() })
     });
     let login = login.transpose()?;
-    let mut release = deploy::base(&controller, app).await?;
+    let mut release = deploy::base(&controller.with_secrets(&[AUTH_CONFIG]), app).await?;
     let env = &mut release.processes.entry(BUILDER.to_owned()).or_default().env;
     let existing = env.get(AUTH_CONFIG).map(String::as_str).unwrap_or_default();
+    deploy::check_value_revealed(&controller, app, existing).await?;
     let changed = Logins::change(existing, registry, login.as_ref());
     let changed = changed.map_err(|err| Failure::new(format!("{AUTH_CONFIG} of {BUILDER}: {err}")))?;
     env.insert(AUTH_CONFIG.to_owned(), changed);

@@ -46,8 +46,9 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let layers = layers.buffered(MAX_CONCURRENT_UPLOADS).try_collect().await?;
     drop(progress);
     let artifact = create(&images, &found.image.config, layers).await?;
-    let previous = deploy::base(&controller, app).await?;
-    let before = variables(&controller, &previous).await?;
+    let before = variables(&controller, &deploy::base(&controller, app).await?).await?;
+    // Only their values show whether the variables of the previous image were changed by a person.
+    let previous = deploy::current_with(&controller, app, |name| before.contains_key(name)).await?;
     let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.service_prefix().to_owned());
     let volumes: Vec<_> = settings.volumes.keys().cloned().collect();
     for warning in controller.missing_volume_warnings(app, release::PROCESS, &volumes).await {

@@ -1,10 +1,15 @@
 //! `flynn team`
 
+use std::io::IsTerminal as _;
+
 use flynn_controller_client::Client;
 use flynn_http_client::ClientError;
-use flynn_types::access::{Amounts, Invitation, Team};
-use flynn_types::resource::{ResourceType, format_value, parse_value};
+use flynn_types::access::{Invitation, Team};
+use flynn_types::resource::{ResourceType, format_value};
+use flynn_types::team::{LoginRule, TeamRules};
 
+use super::quota;
+use super::review::{self, Scope};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
@@ -16,17 +21,30 @@ pub(in crate::commands) const HELP: &str = "usage: flynn team [--json]
        flynn team create <team>
        flynn team delete <team>
        flynn team add [--role <role>] <team> <email>
-       flynn team remove <team> <email>
-       flynn team quota <team> <name>=<val>...
+       flynn team remove [--rotate] <team> <email>
+       flynn team quota <team> [<name>=<val>...]
+       flynn team require <team> <rule>
+       flynn team domain [--json] <team>
+       flynn team domain add <team> <domain>
+       flynn team domain remove <team> <domain>
 
 Manage teams, their members and their quotas
 
 A team owns apps, and a role in the team holds for all of them. `add` also changes a role, and
-prints an invitation for a person without an account. `quota` sets `memory`, `jobs` and
-`databases`, each to a value such as 16GB or 20, or to `none`.
+prints an invitation for a person without an account. `remove` lists what the person has read and
+set up, and offers to rotate the passwords of the databases.
+
+`quota` shows or sets `memory`, `jobs`, `databases`, `disk`, `apps`, `routes`, `tcp-ports`,
+`services`, `builds` (at once), `build-minutes` (of one build) and `test-messages` (in an hour).
+Each takes a value such as 16GB or 20, `none`, or `default`.
+
+`require` hides the team's apps from members who log in without the <rule>: `second-factor` or
+`single-sign-on`. The rule `nothing` ends that. `domain add` reserves a domain and all names below
+it, so that no other team can add a route there.
 
 Options:
   --role=<role>  viewer, developer or admin; developer by default
+  --rotate       rotate the database passwords that the person may know, without asking
   --json         as JSON
 ";
 
@@ -37,6 +55,7 @@ pub(in crate::commands) async fn run(context: &Context, arguments: &Arguments) -
     match arguments.command()[..] {
         [] => {
             let teams = controller.teams().await?;
+            super::mention_unmet_login_rules(&controller).await;
             if arguments.has("--json") { output::print_json(&teams) } else { print_teams(&teams) }
         }
         ["create"] => {
@@ -59,21 +78,17 @@ pub(in crate::commands) async fn run(context: &Context, arguments: &Arguments) -
         }
         ["remove"] => {
             controller.set_team_role(&find(&controller, name).await?.name, email, None).await?;
-            output::print_line(&format!("Removed {email} from the team {name}."))
+            output::print_line(&format!("Removed {email} from the team {name}."))?;
+            review::after_removal(&controller, email, Scope::Team(name), arguments).await
         }
-        ["quota"] => {
-            let mut team = find(&controller, name).await?;
-            for setting in arguments.values("<name>=<val>") {
-                set_limit(&mut team.quota, setting)?;
-            }
-            controller.set_quota(name, &team.quota).await?;
-            print_teams(&[team])
-        }
-        _ => show(&find(&controller, name).await?, arguments.has("--json")),
+        ["quota"] => quota::run(&controller, find(&controller, name).await?, &arguments.values("<name>=<val>")).await,
+        ["require"] => require(&controller, name, arguments.value("<rule>").unwrap_or_default()).await,
+        ["domain", ..] => domain(&controller, name, arguments).await,
+        _ => show(&controller, &find(&controller, name).await?, arguments.has("--json")).await,
     }
 }
 
-async fn find(controller: &Client, name: &str) -> Result<Team, Failure> {
+pub(super) async fn find(controller: &Client, name: &str) -> Result<Team, Failure> {
     match controller.team(name).await {
         Err(err) if err.is_not_found() => {
             Err(Failure::new(format!("you are in no team {name}: `flynn team` lists yours")))
@@ -82,37 +97,72 @@ async fn find(controller: &Client, name: &str) -> Result<Team, Failure> {
     }
 }
 
-fn set_limit(quota: &mut Amounts, setting: &str) -> Result<(), Failure> {
-    let (name, text) = setting.split_once('=').unwrap_or_default();
-    let count = text.parse::<u32>().ok().map(i64::from);
-    let (limit, value) = match name {
-        // A smaller amount has lost its unit.
-        "memory" => {
-            (&mut quota.memory_bytes, parse_value(ResourceType::Memory, text).ok().filter(|bytes| *bytes >= 1 << 20))
-        }
-        "jobs" => (&mut quota.jobs, count),
-        "databases" => (&mut quota.databases, count),
-        _ => return Err(Failure::new(format!("{setting:?} is no quota: use memory, jobs or databases"))),
-    };
-    if value.is_none() && text != "none" {
-        return Err(Failure::new(format!(
-            "{setting:?} is invalid: use a value as in memory=16GB, jobs=20 or jobs=none"
-        )));
-    }
-    *limit = value;
-    Ok(())
+/// Fails for an unknown team, and for an older cluster.
+pub(super) async fn rules(controller: &Client, name: &str) -> Result<TeamRules, Failure> {
+    find(controller, name).await?;
+    let rules = controller.team_rules(name).await?;
+    rules.ok_or_else(|| Failure::outdated_cluster("give a team login rules, domains, tokens or further quotas"))
 }
 
-fn show(team: &Team, as_json: bool) -> Result<(), Failure> {
-    if as_json {
-        return output::print_json(team);
+async fn require(controller: &Client, name: &str, text: &str) -> Result<(), Failure> {
+    let rule = match text {
+        "nothing" => LoginRule::Any,
+        "second-factor" => LoginRule::SecondFactor,
+        "single-sign-on" => LoginRule::SingleSignOn,
+        _ => {
+            return Err(Failure::new(format!(
+                "there is no rule {text:?}: use second-factor, single-sign-on or nothing"
+            )));
+        }
+    };
+    rules(controller, name).await?;
+    controller.set_login_rule(name, rule).await?;
+
+    match rule {
+        LoginRule::Any => output::print_line(&format!("The team {name} accepts every kind of login.")),
+        _ => output::print_line(&format!("The team {name} requires {}.", rule.requirement())),
     }
+}
+
+async fn domain(controller: &Client, name: &str, arguments: &Arguments) -> Result<(), Failure> {
+    let reserved = rules(controller, name).await?.domains;
+    let domain = arguments.value("<domain>").unwrap_or_default();
+    match arguments.command()[..] {
+        [_, "add"] => {
+            controller.reserve_domain(name, domain).await?;
+            output::print_line(&format!("Reserved {domain} and the names below it for the team {name}."))
+        }
+        [_, "remove"] => {
+            controller.release_domain(name, domain).await?;
+            output::print_line(&format!("{domain} is no longer reserved for the team {name}."))
+        }
+        _ if arguments.has("--json") => output::print_json(&reserved),
+        _ => reserved.iter().try_for_each(|domain| output::print_line(domain)),
+    }
+}
+
+async fn show(controller: &Client, team: &Team, as_json: bool) -> Result<(), Failure> {
+    let rules = controller.team_rules(&team.name).await?;
+    if as_json {
+        let mut json = serde_json::json!(team);
+        if let Some(rules) = rules {
+            json["rules"] = serde_json::json!(rules);
+        }
+        return output::print_json(&json);
+    }
+
     print_teams(std::slice::from_ref(team))?;
     output::print(&format!("\nApps: {}\n\n", team.apps.join(", ")))?;
-    super::print_grants(&team.members)
+    super::print_grants(&team.members)?;
+
+    // Scripts expect the members at the end.
+    let Some(rules) = rules.filter(|_| std::io::stdout().is_terminal()) else { return Ok(()) };
+    let domains = if rules.domains.is_empty() { "none".to_owned() } else { rules.domains.join(", ") };
+    output::print(&format!("\nRequires: {}\nDomains: {domains}\n\n", rules.login_rule.requirement()))?;
+    quota::print_limits(&rules.limits)
 }
 
-fn print_teams(teams: &[Team]) -> Result<(), Failure> {
+pub(super) fn print_teams(teams: &[Team]) -> Result<(), Failure> {
     let mut table = Table::with_header(["TEAM", "MEMBERS", "APPS", "JOBS", "MEMORY", "DATABASES"]);
     for Team { name, quota, usage, members, apps } in teams {
         let cells = [

@@ -13,21 +13,27 @@ use crate::usage::Arguments;
 
 pub(in crate::commands) const HELP: &str = "usage: flynn token [--json]
        flynn token create [--json] [--apps <apps>] [--all-apps] [--actions <actions>]
-         [--expires <time>] <name>
+         [--expires <time>] [--team <team>] <name>
        flynn token revoke <name>
 
 Create and revoke tokens for scripts
 
-`flynn token create ci` prints a token that can deploy the current app, and nothing else. The
-client takes a token from FLYNN_TOKEN. A token never allows more than your own roles do at the time.
-`revoke` takes a name or an id, and also ends a login on another machine.
+`flynn token create ci` prints a token that can deploy the current app: push code, and change its
+variables, routes, databases and volumes. It can also read the app's state and log. It cannot show
+secrets, run commands or destroy data, but the code that it deploys can. The client takes a token
+from FLYNN_TOKEN. `revoke` takes a name or an id, and also ends a login on another machine.
+
+Your own token never allows more than your roles do at the time, and ends when your account is reset
+or removed. A team's token stays when you leave. It needs an admin of the team, and cannot manage.
 
 Options:
   --apps=<apps>        apps, separated by commas, instead of the current app
-  --all-apps           all of your apps, also future ones
+  --all-apps           all of your apps, or all of the team's, also future ones
   --actions=<actions>  of read, operate, deploy, reveal, run, delete and manage, separated by
                        commas, or `all`; deploy by default
-  --expires=<time>     such as 30d, 1y or 2030-06-30; 90d by default
+  --expires=<time>     a span such as 30d or 1y, or a date as YYYY-MM-DD; 90d by default, and at
+                       most 400d unless the cluster's MAX_TOKEN_DAYS says otherwise
+  --team=<team>        the token belongs to this team instead of you
   --json               as JSON
 ";
 
@@ -35,7 +41,15 @@ pub(in crate::commands) async fn run(context: &Context, arguments: &Arguments) -
     let controller = context.controller().await?;
     match arguments.command()[..] {
         ["create"] => {
-            let created = controller.create_token(&requested(context, arguments)?).await?;
+            let new = requested(context, arguments)?;
+            let created = match arguments.value("--team") {
+                Some(team) => {
+                    // Explains an unknown team and an older cluster.
+                    super::team::rules(&controller, team).await?;
+                    controller.create_team_token(team, &new).await?
+                }
+                None => controller.create_token(&new).await?,
+            };
             if arguments.has("--json") {
                 return output::print_json(&created);
             }

@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use flynn_controller_client::Client;
 use flynn_types::access::{Invitation, Role, User};
 
+use super::review::{self, Scope};
 use super::{place, role, roles_of, utc};
 use crate::context::Context;
 use crate::failure::Failure;
@@ -15,21 +16,29 @@ use crate::usage::Arguments;
 pub(in crate::commands) const HELP: &str = "usage: flynn user [--json]
        flynn user invite [--json] [--team <team>] [--role <role>] [--admin] <email>
        flynn user invitations [--json]
-       flynn user reset [--json] <email>
+       flynn user reset [--json] [--rotate] <email>
        flynn user promote <email>
        flynn user demote <email>
-       flynn user remove <email>
+       flynn user remove [--rotate] <email>
+       flynn user review [--json] [--team <team>] <email>
+       flynn user logins [--json]
 
 List, invite and remove the people of a cluster
 
-`invite` prints a link that you pass on. It works once, for seven days. `reset` prints such a link
-for a person who has lost their password or second factor. `promote` makes a person a cluster
-administrator. `remove` ends a person's roles, tokens and logins at once, or their invitation.
+`invite` prints a link, and mails it if the cluster has a mail server. It works once, for seven
+days. `reset` ends a person's password, second factor, logins and tokens at once, and prints such a
+link for a new password. `promote` makes a person a cluster administrator. `remove` ends a person's
+roles, tokens and logins at once, or their invitation.
+
+`review` lists the secrets that a person has read and what they have set up, also after they have
+left. `remove` and `reset` print that list too, and offer to rotate the passwords of the databases.
+`logins` lists the browsers and clients in which you are logged in.
 
 Options:
-  --team=<team>  the team that the person joins, if you manage several
+  --team=<team>  the team that the person joins, if you manage several; for `review`, only this one
   --role=<role>  viewer, developer or admin; developer by default
   --admin        as a cluster administrator
+  --rotate       rotate the database passwords that the person may know, without asking
   --json         as JSON
 ";
 
@@ -50,15 +59,19 @@ pub(in crate::commands) async fn run(context: &Context, arguments: &Arguments) -
             invite(&controller, Invitation { email, is_admin, team, ..Invitation::default() }, arguments).await
         }
         ["reset"] => {
-            invite(&controller, Invitation { email, is_reset: true, ..Invitation::default() }, arguments).await
+            let new = Invitation { email: email.clone(), is_reset: true, ..Invitation::default() };
+            invite(&controller, new, arguments).await?;
+            review::after_removal(&controller, &email, Scope::Everywhere, arguments).await
         }
+        ["review"] => review::run(&controller, &email, arguments).await,
+        ["logins"] => list_logins(&controller, arguments.has("--json")).await,
         ["invitations"] => list_invitations(&controller, arguments.has("--json")).await,
         [change @ ("promote" | "demote")] => {
             controller.set_admin(&email, change == "promote").await?;
             let state = if change == "promote" { "now" } else { "no longer" };
             output::print_line(&format!("{email} is {state} a cluster administrator."))
         }
-        ["remove"] => remove(&controller, &email.to_lowercase()).await,
+        ["remove"] => remove(&controller, &email.to_lowercase(), arguments).await,
         _ => list(&controller, arguments.has("--json")).await,
     }
 }
@@ -74,15 +87,21 @@ async fn only_team(controller: &Client) -> Result<String, Failure> {
 
 /// Prints only the link to standard output.
 pub(super) async fn invite(controller: &Client, new: Invitation, arguments: &Arguments) -> Result<(), Failure> {
-    let created = controller.invite(&Invitation { role: role(arguments)?, ..new }).await?;
-    if arguments.has("--json") {
-        return output::print_json(&created);
+    let sent = controller.send_invitation(&Invitation { role: role(arguments)?, ..new }).await?;
+    if !sent.mail_error.is_empty() {
+        output::message(&format!("Cannot mail the link: {}", output::escape_controls(&sent.mail_error)));
     }
-    output::message(&format!("Send this link to {}. It works once, until {}.", created.email, utc(created.expires_at)));
-    output::print_line(&created.url)
+    if arguments.has("--json") {
+        return output::print_json(&sent);
+    }
+
+    let Invitation { email, expires_at, url, .. } = &sent.invitation;
+    let verb = if sent.is_mailed { "Mailed" } else { "Send" };
+    output::message(&format!("{verb} this link to {email}. It works once, until {}.", utc(*expires_at)));
+    output::print_line(url)
 }
 
-async fn remove(controller: &Client, email: &str) -> Result<(), Failure> {
+async fn remove(controller: &Client, email: &str, arguments: &Arguments) -> Result<(), Failure> {
     let email = if email == ANYBODY { "" } else { email };
     let mut invitations = controller.invitations().await?;
     invitations.retain(|invitation| invitation.email == email);
@@ -99,7 +118,7 @@ async fn remove(controller: &Client, email: &str) -> Result<(), Failure> {
                 "The team {team} has no admin now. `flynn team add --role admin {team} EMAIL` appoints one."
             ));
         }
-        return Ok(());
+        return review::after_removal(controller, email, Scope::Everywhere, arguments).await;
     }
 
     for invitation in invitations {
@@ -137,6 +156,28 @@ async fn list(controller: &Client, as_json: bool) -> Result<(), Failure> {
         let ways: Vec<_> = ways.into_iter().filter_map(|(has, way)| has.then_some(way)).collect();
         let roles = roles_of(&user);
         table.row([user.email, user.name, ways.join("+"), user.invited_by, roles].map(Cell::from));
+    }
+    table.print()
+}
+
+async fn list_logins(controller: &Client, as_json: bool) -> Result<(), Failure> {
+    let logins = controller.logins().await?.ok_or_else(|| Failure::outdated_cluster("list your logins"))?;
+    if as_json {
+        return output::print_json(&logins);
+    }
+
+    let mut table = Table::with_header(["ID", "KIND", "LOGIN", "FROM", "SINCE", "ENDS", "CURRENT"]);
+    for login in logins {
+        let cells = [
+            login.id,
+            if login.is_browser { "browser" } else { "client" }.to_owned(),
+            if login.is_single_sign_on { "sso" } else { "password" }.to_owned(),
+            if login.address.is_empty() { "-".to_owned() } else { login.address },
+            utc(login.created_at),
+            utc(login.expires_at),
+            login.is_current.to_string(),
+        ];
+        table.row(cells.map(Cell::from));
     }
     table.print()
 }

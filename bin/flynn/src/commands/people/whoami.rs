@@ -14,7 +14,9 @@ Options:
 ";
 
 pub(in crate::commands) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let identity = context.controller().await?.identity().await?;
+    let controller = context.controller().await?;
+    let identity = controller.identity().await?;
+    super::mention_unmet_login_rules(&controller).await;
     if arguments.has("--json") {
         return output::print_json(&identity);
     }

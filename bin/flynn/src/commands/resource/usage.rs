@@ -56,6 +56,13 @@ pub(in crate::commands) async fn set_limits(
 
 /// Finds the database that the other commands of `flynn pg` use.
 async fn main_postgres(controller: &Client, app: &str) -> Result<Resource, Failure> {
+    let source = controller.variable_sources(app).await?.and_then(|mut sources| sources.remove("PGDATABASE"));
+    if let Some(id) = source.filter(|id| !id.is_empty()) {
+        return Ok(super::find(controller, app, &id).await?.resource);
+    }
+
+    // The user has set the variable, or the cluster is older. Only the value leads to the database then.
+    let controller = &controller.with_secrets(&["PGDATABASE"]);
     let env = crate::deploy::current(controller, app).await?.env;
     let name = env.get("PGDATABASE");
     let resources = controller.resources(app).await?;

@@ -20,32 +20,52 @@ pub(crate) async fn explain(controller: &Client, app: &str, resource_id: &str) -
         ));
     }
 
-    let env = deploy::current(controller, app).await?.env;
-    for conflict in conflicts(&attachment, &others, &env) {
+    let sources = match controller.variable_sources(app).await? {
+        // The controller does not provide the variables of a system app, so it knows no sources there.
+        Some(_) if !super::is_managed(controller, app).await? => return Ok(()),
+        Some(sources) => sources,
+        None => sources_by_value(&attachment, &others, deploy::current(controller, app).await?.env),
+    };
+    for conflict in conflicts(&attachment, &others, &sources) {
         output::message(&conflict);
     }
     Ok(())
 }
 
-/// Returns a sentence for each variable of the resource that the user or another resource sets too.
+/// Finds the resource that provides each variable, for an older controller. That controller shows the values unasked.
+fn sources_by_value(
+    attachment: &ResourceAttachment,
+    others: &[ResourceAttachment],
+    env: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut sources = BTreeMap::new();
+    for (name, value) in env {
+        let source = std::iter::once(attachment).chain(others).find(|it| it.variables().get(&name) == Some(&value));
+        sources.insert(name, source.map(|it| it.resource.id.clone()).unwrap_or_default());
+    }
+    sources
+}
+
+/// Returns a sentence for each variable of the resource that the user or another resource sets too. `sources` has the id of the
+/// resource that provides each variable.
 fn conflicts(
     attachment: &ResourceAttachment,
     others: &[ResourceAttachment],
-    env: &BTreeMap<String, String>,
+    sources: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let mut sentences = Vec::new();
-    for (name, value) in attachment.variables() {
-        let current = env.get(&name);
-        let mut rivals = others.iter().filter(|other| other.variables().get(&name).is_some_and(|it| *it != value));
+    for name in attachment.variables().into_keys() {
+        let source = sources.get(&name);
+        let mut rivals = others.iter().filter(|other| other.variables().contains_key(&name));
 
-        if current == Some(&value) {
+        if source == Some(&attachment.resource.id) {
             if let Some(former) = rivals.next() {
                 sentences.push(format!(
                     "{name} leads to this resource, and not to the {} resource. `flynn env set` overrides it.",
                     former.provider_name
                 ));
             }
-        } else if let Some(holder) = rivals.find(|other| other.variables().get(&name) == current) {
+        } else if let Some(holder) = rivals.find(|other| Some(&other.resource.id) == source) {
             sentences.push(format!("{name} stays with the {} resource.", holder.provider_name));
         } else {
             sentences.push(format!(
@@ -66,6 +86,7 @@ mod tests {
 
     fn database(provider: &str) -> ResourceAttachment {
         let mut attachment = ResourceAttachment { provider_name: provider.into(), is_main: true, ..Default::default() };
+        attachment.resource.id = provider.into();
         attachment.resource.env = env(provider);
         attachment
     }
@@ -77,7 +98,8 @@ mod tests {
             ("mysql", "postgres", "postgres", "stays with the postgres resource"),
             ("mysql", "postgres", "elsewhere", "keeps the value that you have set"),
         ] {
-            let sentences = conflicts(&database(added), &[database(existing)], &env(url));
+            let (added, others) = (database(added), [database(existing)]);
+            let sentences = conflicts(&added, &others, &sources_by_value(&added, &others, env(url)));
             assert!(matches!(&sentences[..], [sentence] if sentence.contains(expected)), "{sentences:?}");
         }
 

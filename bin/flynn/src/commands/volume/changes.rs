@@ -111,7 +111,16 @@ async fn replace_by_copies(controller: &Client, app: &str, mount: &VolumeMount) 
     for volume in volumes {
         let snapshot = controller.snapshot_volume(app, &volume.id).await?;
         let copy = controller.copy_snapshot(app, &snapshot.id).await;
-        controller.delete_volume(app, &snapshot.id).await?;
+        match controller.delete_volume(app, &snapshot.id).await {
+            // A developer may resize a volume, but not destroy data.
+            Err(ClientError::Status { status: 403, .. }) => {
+                output::message(&format!(
+                    "A snapshot stays until an admin runs `flynn volume delete {}`.",
+                    snapshot.id
+                ));
+            }
+            deleted => drop(deleted?),
+        }
         controller.attach_volume(app, &copy?.id, volume.number().unwrap_or(DETACHED)).await?;
         output::message(&format!("The original stays until you run `flynn volume delete {}`.", volume.id));
     }
