@@ -4,7 +4,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 
 import { launch, newVisit } from "./chromium.ts";
-import { accept, authorize, enableTotp, login, sso } from "./steps.ts";
+import { accept, authorize, connectSso, disconnectSso, enableTotp, login, sso } from "./steps.ts";
 import type { Visit } from "./visit.ts";
 
 const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER] browser STEP
@@ -13,6 +13,8 @@ const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER]
   login URL EMAIL PASSWORD [TOTP_SECRET]  logs in
   enable-totp URL PASSWORD                turns on the second factor and prints its secret
   sso URL LOGIN_NAME                      logs in at identity-provider and prints the login command
+  connect-sso URL PASSWORD LOGIN_NAME     connects an account without a second factor to identity-provider
+  disconnect-sso URL PASSWORD             disconnects that account again
   authorize URL                           consents, then prints the code or follows the redirect`;
 
 const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: string[]) => Promise<string> }> = {
@@ -20,6 +22,8 @@ const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: s
   login: { required: 3, run: login },
   "enable-totp": { required: 2, run: enableTotp },
   sso: { required: 2, run: sso },
+  "connect-sso": { required: 3, run: connectSso },
+  "disconnect-sso": { required: 2, run: disconnectSso },
   authorize: { required: 1, run: authorize },
 };
 

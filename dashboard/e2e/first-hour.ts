@@ -6,7 +6,8 @@ import { newVisit } from "./chromium.ts";
 import { forEachPage } from "./pages.ts";
 import { assertSiblingIsPowerless } from "./sibling.ts";
 import { accept } from "./steps.ts";
-import { flynn, PASSWORD, runStory, type Story, waitUntil } from "./story.ts";
+import { ADMIN, flynn, PASSWORD, runStory, type Story, waitUntil } from "./story.ts";
+import { TEAMWORK } from "./teamwork.ts";
 import type { Visit } from "./visit.ts";
 
 const APP = "hello";
@@ -188,7 +189,10 @@ async function openTerminals({ admin }: Story) {
 }
 
 async function lookAtEveryPage({ admin }: Story) {
+  const reveals = () => admin.call("GET", `/audit?kind=reveal&actor=${ADMIN}`);
+  const before = await reveals();
   await forEachPage(admin, APP, (name) => admin.checkEveryLook(name));
+  assert.deepEqual(await reveals(), before, "looking at a page reveals no secret");
 }
 
 async function inviteAViewerWhoCanChangeNothing({ admin, browser, origin }: Story) {
@@ -404,4 +408,5 @@ await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
   deleteAndUndelete,
   seeTheAppHealthyAgain,
   createAnAppWithTwoDatabases,
+  ...TEAMWORK,
 ]);

@@ -79,8 +79,36 @@ export async function enableTotp(visit: Visit, url: string, password: string): P
   await visit.field("6-digit code").fill(new TOTP({ secret }).generate());
   await visit.button("Turn on").click();
 
-  await visit.check("totp-on", visit.button("Turn off second factor"));
+  await visit.waitFor(visit.button("Turn off second factor"));
+  await visit.check("totp-on", visit.copyBlock("New recovery codes"));
   return secret;
+}
+
+async function signInAtProvider(visit: Visit, loginName: string): Promise<void> {
+  await visit.waitFor(visit.field("Login name"));
+  await visit.field("Login name").fill(loginName);
+  await visit.button("Sign in").click();
+}
+
+export async function connectSso(visit: Visit, url: string, password: string, loginName: string): Promise<string> {
+  await visit.page.goto(new URL("/account", url).href);
+  await visit.button("Connect single sign-on").click();
+  await visit.field("Password").fill(password);
+  await visit.button("Continue to the provider").click();
+
+  await signInAtProvider(visit, loginName);
+  await visit.check("sso-connected", visit.button("Disconnect single sign-on"));
+  return "";
+}
+
+export async function disconnectSso(visit: Visit, url: string, password: string): Promise<string> {
+  await visit.page.goto(new URL("/account", url).href);
+  await visit.button("Disconnect single sign-on").click();
+  await visit.field("Password").fill(password);
+  await visit.button("Disconnect").click();
+
+  await visit.check("sso-disconnected", visit.button("Connect single sign-on"));
+  return "";
 }
 
 export async function sso(visit: Visit, url: string, loginName: string): Promise<string> {
@@ -89,9 +117,7 @@ export async function sso(visit: Visit, url: string, loginName: string): Promise
   await visit.check("sso", start);
   await start.click();
 
-  await visit.waitFor(visit.field("Login name"));
-  await visit.field("Login name").fill(loginName);
-  await visit.button("Sign in").click();
+  await signInAtProvider(visit, loginName);
   return loginCommand(visit);
 }
 

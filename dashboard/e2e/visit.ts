@@ -63,6 +63,32 @@ export class Visit {
     }
   }
 
+  /** Calls the API with this tab's login, to prepare a step or to check its effect. */
+  async call<Body>(method: string, path: string, body?: object): Promise<Body> {
+    const init = {
+      method,
+      headers: { Accept: "application/json", "Content-Type": "application/json" },
+      body: JSON.stringify(body),
+    };
+    const { isOk, text } = await this.page.evaluate(
+      async ({ url, init }) => {
+        const response = await fetch(url, init);
+        return { isOk: response.ok, text: await response.text() };
+      },
+      { url: `/api${path}`, init },
+    );
+
+    if (!isOk) throw new Error(`${method} ${path} failed: ${text}`);
+    return JSON.parse(text || "null") as Body;
+  }
+
+  /** Submits the open dialog, and waits until it shows a refusal with this text. */
+  async submitAndBeRefused(text: string): Promise<void> {
+    await this.dialog.locator("[type=submit]").click();
+    const refusal = await this.dialog.getByRole("alert").innerText();
+    if (!refusal.includes(text)) throw new Error(`expected a refusal with "${text}", but got: ${refusal}`);
+  }
+
   /** Submits the open dialog, and waits until its action has succeeded. */
   async submit(): Promise<void> {
     await this.dialog.locator("[type=submit]").click();
