@@ -73,7 +73,7 @@ function Undelete({ row, app }: RowProps) {
     const params = { path: { id: row.id }, query: { as: name, team } };
     const { data } = await api.POST("/deleted/{id}", { params }).catch(askForTeam);
     // The row disappears with its dialog, so the warnings need a place of their own.
-    for (const warning of data?.warnings ?? []) toast(capitalize(warning));
+    if (data?.warnings.length) toast(data.warnings.map(capitalize).join("\n"), "warning");
     if (app) await redeploy(app, `Undelete ${row.kind}`);
   }
 

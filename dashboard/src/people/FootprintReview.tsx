@@ -51,6 +51,9 @@ function Secrets({ apps }: Pick<Footprint, "apps">) {
           <li key={app}>
             <strong>{app}</strong>
             {secrets.length > 0 && <span className="hint block">Has read {secrets.join(", ")}.</span>}
+            {secrets.length === 0 && !has_run_code && (
+              <span className="hint block">Uses a database that this person knows from another app.</span>
+            )}
             {has_run_code && (
               <span className="hint block">Has deployed or run code, which can read every variable.</span>
             )}

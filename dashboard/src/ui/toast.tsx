@@ -1,10 +1,10 @@
-import { CircleAlert, CircleCheck, Hourglass, Info, X } from "lucide-react";
+import { CircleAlert, CircleCheck, Hourglass, Info, TriangleAlert, X } from "lucide-react";
 
 import { createStore } from "./store";
 
 const VISIBLE_DURATION_MS = 5000;
 const MAX_TOASTS = 3;
-const ICONS = { success: CircleCheck, note: Info, progress: Hourglass, error: CircleAlert };
+const ICONS = { success: CircleCheck, note: Info, progress: Hourglass, warning: TriangleAlert, error: CircleAlert };
 
 interface Toast {
   text: string;
@@ -17,7 +17,7 @@ function dismiss(shown: Toast) {
   toasts.update((all) => all.filter((other) => other !== shown));
 }
 
-/** Reports on an action, and returns a function that dismisses the report. Errors and progress stay until then. */
+/** Reports on an action, and returns a function that dismisses the report. Errors, warnings and progress stay until then. */
 export function toast(text: string, tone: Toast["tone"] = "success") {
   const added = { text, tone };
   const stays = (other: Toast) => other.text !== text && other.tone !== "success";
