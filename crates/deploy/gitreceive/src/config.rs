@@ -38,7 +38,7 @@ impl Config {
         RemoteAccess {
             key: self.ssh_client_key.expose(),
             hosts: &self.ssh_client_hosts,
-            accepts_unknown_hosts: false,
+            first_keys: None,
             build_env: &self.build_env,
             rules,
         }

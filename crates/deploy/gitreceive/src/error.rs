@@ -41,6 +41,11 @@ pub enum ReceiveError {
     NoResult,
     #[error("the build was stopped: the client disconnected, or somebody cancelled it")]
     Cancelled,
+    #[error(
+        "the build has reached its team's time limit of {0} min, and the app is unchanged: \
+         an administrator can raise it with `flynn team quota TEAM build-minutes=MINUTES`"
+    )]
+    TimeLimit(u64),
     #[error("a later push has overtaken this one, so this code is not deployed")]
     Overtaken,
     #[error("the release command failed with exit status {0}: the app is unchanged")]

@@ -49,6 +49,7 @@ mod progress_output;
 mod queue;
 #[cfg(test)]
 mod tests;
+mod time_limit;
 
 pub use access::Author;
 pub use build::choose_builder::DockerfileError;

@@ -7,6 +7,7 @@ use flynn_http::{Attached, Attachment, Detached};
 use flynn_types::controller::NewJob;
 use flynn_types::host::attach::Frame;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 use crate::progress_output::Output;
 
@@ -19,37 +20,55 @@ pub enum JobError {
     Lost(#[from] Detached),
     #[error("it printed nothing for {} minutes", .0.as_secs() / 60)]
     Idle(Duration),
+    #[error("the build's time limit has passed")]
+    Overdue,
     /// An error that the job's host reported.
     #[error("{0}")]
     Host(String),
 }
 
-/// Runs a job, prints its output and returns its exit status. Reconnects after a lost connection. Fails if the job is
-/// silent for `idle_timeout`. `purpose` names the job to the user, as in "the build".
+/// When a job is given up and stopped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Timeout {
+    /// After it has printed nothing for this long.
+    Idle(Duration),
+    At(Instant),
+}
+
+/// Runs a job, prints its output and returns its exit status. Reconnects after a lost connection. `purpose` names the job to the user, as in "the build".
 pub(crate) async fn run(
     controller: &Client,
     app: &str,
     job: &NewJob,
     purpose: &str,
-    idle_timeout: Duration,
+    timeout: Timeout,
     out: &Output,
 ) -> Result<i32, JobError> {
     out.waits_for(&format!("a host to load the image for {purpose}"));
     let mut job = controller.run_attached(app, job).await.map_err(JobError::Start)?;
 
     out.waits_for(purpose);
-    let result = follow(&mut job, idle_timeout, out).await;
+    let result = follow(&mut job, timeout, out).await;
     job.leave().await;
     result
 }
 
-async fn follow<S>(job: &mut Attachment<S>, idle_timeout: Duration, out: &Output) -> Result<i32, JobError>
+async fn follow<S>(job: &mut Attachment<S>, timeout: Timeout, out: &Output) -> Result<i32, JobError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     loop {
-        let event = tokio::time::timeout(idle_timeout, job.next()).await;
-        match event.map_err(|_| JobError::Idle(idle_timeout))?? {
+        let (deadline, late) = match timeout {
+            Timeout::Idle(time) => (Instant::now() + time, JobError::Idle(time)),
+            Timeout::At(deadline) => (deadline, JobError::Overdue),
+        };
+        // The deadline comes first, because a job that prints without a pause always has another event.
+        let event = tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(deadline) => return Err(late),
+            event = job.next() => event?,
+        };
+        match event {
             Attached::Frame(Frame::Data { payload, .. }) => out.copy(&payload),
             Attached::Frame(Frame::Exit(status)) => return Ok(status),
             Attached::Frame(Frame::Error(reason)) => return Err(JobError::Host(reason)),
@@ -76,7 +95,7 @@ mod tests {
         let out = Output::plain(std::io::sink());
         let followed = tokio::spawn({
             let out = out.clone();
-            async move { follow(&mut Attachment::plain(connection), idle_timeout, &out).await }
+            async move { follow(&mut Attachment::plain(connection), Timeout::Idle(idle_timeout), &out).await }
         });
         for _ in 0..3 {
             tokio::time::sleep(idle_timeout / 2).await;

@@ -26,11 +26,9 @@ use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
 use crate::deploy::{process_type_checks, rollout, secrets, volume_checks};
 use crate::deploy_request::DeployRequest;
 use crate::error::{ReceiveError, controller_error};
-use crate::one_off_job;
+use crate::one_off_job::{self, JobError, Timeout};
 use crate::progress_output::Output;
-
-/// Migrations of a database may take as long as they need.
-const RELEASE_COMMAND_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+use crate::time_limit::TimeLimit;
 
 /// Builds, deploys and stores the log. `cancelled` stops the build, but not the deployment.
 pub async fn receive(
@@ -84,7 +82,7 @@ async fn build_and_deploy(
 
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     let stack = config.stacks.for_release(previous.as_ref())?;
-    let start = Instant::now();
+    let (start, limit) = (Instant::now(), TimeLimit::start(controller, &app.id).await?);
     out.print_line(&format!("-----> Building {}...", app.name));
     out.waits_for("the code to be unpacked");
     let earlier_builds = controller.builds(&app.id).await.ok();
@@ -110,7 +108,9 @@ async fn build_and_deploy(
 
     out.waits_for("the build to be prepared");
     let context = BuildContext { config, app, previous: previous.as_ref(), request: &request, out };
-    let (Report { result, secrets }, artifacts) = build(context, scan, stack, cancelled).await?;
+    let stopped = cancelled.child_token();
+    let (Report { result, secrets }, artifacts) =
+        limit.enforce(&stopped, build(context, scan, stack, &stopped)).await?;
     let built = start.elapsed();
 
     out.print_line("-----> Creating release...");
@@ -145,7 +145,7 @@ async fn build_and_deploy(
 
     let deployed = async {
         if let Some(command) = next.processes.get(RELEASE_PHASE) {
-            run_release_command(config, app, &next, command, out).await?;
+            run_release_command(config, app, &next, command, limit, out).await?;
             check_not_overtaken(controller, app, earlier_builds.as_deref()).await?;
         }
         Ok(rollout::deploy(controller, app, running.is_none().then_some(&initial), &next, out, cancelled).await?)
@@ -158,7 +158,7 @@ async fn build_and_deploy(
         return Err(err);
     }
     if let Some(script) = setup.and_then(AppJson::postdeploy) {
-        run_postdeploy(controller, app, &next, script, out).await;
+        run_postdeploy(controller, app, &next, script, limit, out).await;
     }
     if let Some(app_json) = &app_json
         && let Err(err) = app_json.apply_cron(controller, &app.id, &next, out).await
@@ -212,24 +212,25 @@ async fn is_first_push(controller: &Client, app: &App, previous: Option<&Release
 }
 
 /// The release is serving by now, so a failure cannot refuse the push.
-async fn run_postdeploy(controller: &Client, app: &App, release: &Release, script: &str, out: &Output) {
+async fn run_postdeploy(
+    controller: &Client,
+    app: &App,
+    release: &Release,
+    script: &str,
+    limit: TimeLimit,
+    out: &Output,
+) {
     out.print_line("-----> app.json: running the postdeploy script...");
     let args = release.command(&["sh", "-c", script].map(str::to_owned));
     let job = NewJob { release_id: release.id.clone(), release_env: true, args, ..NewJob::default() };
-    let problem = match one_off_job::run(
-        controller,
-        &app.id,
-        &job,
-        "the postdeploy script",
-        RELEASE_COMMAND_TIMEOUT,
-        out,
-    )
-    .await
-    {
-        Ok(0) => return,
-        Ok(status) => format!("exit status {status}"),
-        Err(err) => flynn_types::error::with_causes(&err),
-    };
+    let problem =
+        match one_off_job::run(controller, &app.id, &job, "the postdeploy script", Timeout::At(limit.deadline), out)
+            .await
+        {
+            Ok(0) => return,
+            Ok(status) => format!("exit status {status}"),
+            Err(err) => flynn_types::error::with_causes(&err),
+        };
     out.print_line(&format!(" !     app.json: the postdeploy script failed ({problem}): repeat it with `flynn run`"));
 }
 
@@ -277,6 +278,7 @@ async fn run_release_command(
     app: &App,
     release: &Release,
     process: &ProcessType,
+    limit: TimeLimit,
     out: &Output,
 ) -> Result<(), ReceiveError> {
     out.print_line("-----> Running the release command...");
@@ -294,12 +296,13 @@ async fn run_release_command(
         resources: process.resources.clone(),
         ..NewJob::default()
     };
-    match one_off_job::run(&config.controller, &app.id, &job, "the release command", RELEASE_COMMAND_TIMEOUT, out)
+    match one_off_job::run(&config.controller, &app.id, &job, "the release command", Timeout::At(limit.deadline), out)
         .await
-        .map_err(ReceiveError::Job)?
     {
-        0 => Ok(()),
-        status => Err(ReceiveError::ReleasePhase(status)),
+        Ok(0) => Ok(()),
+        Ok(status) => Err(ReceiveError::ReleasePhase(status)),
+        Err(JobError::Overdue) => Err(limit.error()),
+        Err(err) => Err(ReceiveError::Job(err)),
     }
 }
 

@@ -54,9 +54,16 @@ pub(crate) async fn run(
         partition: "background".to_owned(),
         ..job
     };
-    match one_off_job::run(&config.controller, &app.id, &job, "the build", BUILD_IDLE_TIMEOUT, out)
-        .await
-        .map_err(ReceiveError::Job)?
+    match one_off_job::run(
+        &config.controller,
+        &app.id,
+        &job,
+        "the build",
+        one_off_job::Timeout::Idle(BUILD_IDLE_TIMEOUT),
+        out,
+    )
+    .await
+    .map_err(ReceiveError::Job)?
     {
         0 => Ok(api.report()),
         status => Err(ReceiveError::Build(status)),

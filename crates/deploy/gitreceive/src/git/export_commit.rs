@@ -34,8 +34,8 @@ const REFUSALS: [&str; 4] =
 pub(crate) struct RemoteAccess<'a> {
     pub(crate) key: &'a str,
     pub(crate) hosts: &'a str,
-    /// Without `hosts`, SSH accepts any server instead of none.
-    pub(crate) accepts_unknown_hosts: bool,
+    /// Without `hosts`, SSH uses this `known_hosts` file, and adds the key of an unknown server instead of refusing it.
+    pub(crate) first_keys: Option<&'a Path>,
     pub(crate) build_env: &'a BuildEnv,
     /// The controller, and the app whose network rules hold.
     pub(crate) rules: Option<(&'a flynn_controller_client::Client, &'a str)>,
@@ -64,6 +64,14 @@ pub enum SourceError {
     NoCommit(String),
     #[error("a repository is private, or does not exist: {advice}\n{stderr}")]
     Private { advice: &'static str, stderr: String },
+    #[error("cannot read or store the SSH keys of git servers")]
+    HostKeys(#[source] flynn_controller_client::ClientError),
+    /// Has the fingerprint of the new key in parentheses, if SSH has printed it.
+    #[error(
+        "the git server shows another SSH key{0} than at the first fetch, so it may be an impostor. If its operator has \
+         changed the key, run `flynn repository forget-hosts` and deploy again"
+    )]
+    ChangedHostKey(String),
 }
 
 impl SourceError {
@@ -72,6 +80,18 @@ impl SourceError {
         match self {
             Self::Git(GitError::Failed { stderr, .. }) if REFUSALS.iter().any(|text| stderr.contains(text)) => {
                 Self::Private { advice, stderr }
+            }
+            other => other,
+        }
+    }
+
+    fn explain_changed_key(self) -> Self {
+        match self {
+            Self::Git(GitError::Failed { stderr, .. }) if stderr.contains("Host key verification failed") => {
+                let fingerprint = stderr.split_whitespace().find(|word| word.starts_with("SHA256:"));
+                Self::ChangedHostKey(
+                    fingerprint.map(|it| format!(" ({})", it.trim_end_matches('.'))).unwrap_or_default(),
+                )
             }
             other => other,
         }
@@ -144,6 +164,7 @@ struct ScratchGit<'a> {
     ssh: String,
     env: BTreeMap<String, String>,
     gate: Option<Gate>,
+    trusts_first_keys: bool,
     _keys: TempDir,
 }
 
@@ -158,7 +179,8 @@ impl<'a> ScratchGit<'a> {
             let opened = Gate::open(controller.confine(flynn_http::Egress::default(), app)).await?;
             gate.insert(opened).configure(&mut env, &mut ssh, keys.path())?;
         }
-        Ok(Self { dir, objects, ssh, env, gate, _keys: keys })
+        let trusts_first_keys = access.hosts.is_empty() && access.first_keys.is_some();
+        Ok(Self { dir, objects, ssh, env, gate, trusts_first_keys, _keys: keys })
     }
 
     async fn git(&self, arguments: &[&str]) -> Result<String, SourceError> {
@@ -173,7 +195,8 @@ impl<'a> ScratchGit<'a> {
         command.env("LC_ALL", "C");
         git::run(command, git::subcommand(arguments)).await.map_err(|err| {
             let failure = self.gate.as_ref().and_then(|gate| gate.failure.get());
-            failure.cloned().map_or(err.into(), SourceError::Unreachable)
+            let err = failure.cloned().map_or(err.into(), SourceError::Unreachable);
+            if self.trusts_first_keys { err.explain_changed_key() } else { err }
         })
     }
 
@@ -328,9 +351,10 @@ fn ssh_command(access: RemoteAccess<'_>, dir: &TempDir) -> io::Result<String> {
     }
     if !access.hosts.is_empty() {
         command += &format!(" -o UserKnownHostsFile={}", write("hosts", access.hosts)?.display());
-    } else if access.accepts_unknown_hosts {
-        command +=
-            &format!(" -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile={}", write("hosts", "")?.display());
+    } else if let Some(file) = access.first_keys {
+        // With these options, SSH writes one readable line for each server.
+        command += " -o HashKnownHosts=no -o CheckHostIP=no -o UpdateHostKeys=no";
+        command += &format!(" -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile={}", file.display());
     }
     Ok(command)
 }
@@ -370,6 +394,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::queue::host_keys::HostKeys;
 
     /// Runs sshd in a private mount namespace, which provides the user and directory that it requires.
     const SERVER: &str = r#"
@@ -419,7 +444,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let refused = fetch(
             &origin,
             clone.path(),
-            RemoteAccess { key: "", hosts: &hosts, build_env: &build_env, accepts_unknown_hosts: false, rules: None },
+            RemoteAccess { key: "", hosts: &hosts, build_env: &build_env, first_keys: None, rules: None },
         )
         .await
         .unwrap_err();
@@ -433,7 +458,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let permission = axum::Router::new().route("/apps/shop/fetch-permission/{address}", axum::routing::get(()));
         tokio::spawn(axum::serve(listener, permission).into_future());
         let access = RemoteAccess {
-            accepts_unknown_hosts: false,
+            first_keys: None,
             key: key.trim_end(),
             hosts: &hosts,
             build_env: &build_env,
@@ -467,6 +492,25 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         git::output(&dir.path().join("lib"), &commit).await.unwrap();
         let clone = tempfile::tempdir().unwrap();
         assert_eq!(fetch_head(&repository.url, earlier.trim(), clone.path(), access).await.unwrap(), earlier.trim());
+
+        // Without known hosts, the first key counts.
+        let fetch_with = async |keys: &HostKeys| {
+            let access = RemoteAccess { hosts: "", first_keys: Some(keys.path()), ..access };
+            fetch_head(&repository.url, "main", tempfile::tempdir().unwrap().path(), access).await
+        };
+        let none = HostKeys::new(Vec::new()).unwrap();
+        fetch_with(&none).await.unwrap();
+        let mut seen = none.first_seen().unwrap();
+        let [key] = &seen[..] else { panic!("{seen:?}") };
+        assert!(hosts.starts_with(&format!("{} {} {} ", key.host, key.algorithm, key.public)), "{key:?}");
+
+        let same = HostKeys::new(seen.clone()).unwrap();
+        fetch_with(&same).await.unwrap();
+        assert_eq!(same.first_seen().unwrap(), []);
+
+        seen[0].public = read("client.pub").split(' ').nth(1).unwrap().to_owned();
+        let refusal = fetch_with(&HostKeys::new(seen).unwrap()).await.unwrap_err().to_string();
+        assert!(refusal.contains("another SSH key (SHA256:") && refusal.contains("forget-hosts"), "{refusal}");
 
         let lost = Origin { revision: "0123456789".into(), ..origin };
         let clone = tempfile::tempdir().unwrap();

@@ -6,11 +6,13 @@ use std::path::Path;
 use flynn_types::controller::{App, release_meta};
 use flynn_types::source::{BuildAssignment, SourceKind};
 
+use super::host_keys::HostKeys;
 use super::unchanged_folder;
 use crate::config::Config;
 use crate::deploy::next_release::{Changes, FOLDER_DIGEST};
 use crate::deploy_request::DeployRequest;
 use crate::git::export_commit::{self, GitLocation, RemoteAccess, SourceError};
+use crate::progress_output::Output;
 
 /// Lists files of a folder in `examples/` with their contents.
 macro_rules! example {
@@ -33,6 +35,7 @@ pub(super) async fn request(
     app: &App,
     assignment: &BuildAssignment,
     dir: &Path,
+    out: &Output,
 ) -> Result<DeployRequest, SourceError> {
     let source = &assignment.build.source;
     let tar = dir.join("source.tar");
@@ -45,14 +48,15 @@ pub(super) async fn request(
         (SourceKind::Git | SourceKind::Push, url) => {
             // The cluster's own SSH key would open other teams' repositories.
             let (key, hosts) = (assignment.ssh_key.as_str(), assignment.known_hosts.as_str());
-            let access =
-                RemoteAccess { key, hosts, accepts_unknown_hosts: true, ..config.remote_access(Some(&app.id)) };
-            let fetched = export_commit::fetch_head(url, &source.branch, dir, access).await;
-            revision = fetched.map_err(|err| err.advise_if_private(PRIVATE_REPOSITORY_ADVICE))?;
+            let host_keys = HostKeys::of_app(&config.controller, &app.id).await?;
+            let first_keys = Some(host_keys.path());
+            let access = RemoteAccess { key, hosts, first_keys, ..config.remote_access(Some(&app.id)) };
+
+            let exported = export(url, &source.branch, dir, &tar, access).await;
+            host_keys.remember(&config.controller, &app.id, out).await?;
+            revision = exported?;
 
             let location = GitLocation::fetched(dir, url);
-            let written = export_commit::write(&location, &revision, &tar, access).await;
-            written.map_err(|err| err.advise_if_private(PRIVATE_SUBMODULE_ADVICE))?;
             message = location.subject(&revision).await;
             folder_digest = unchanged_folder::digest(&location, &revision, app).await.unwrap_or_default();
         }
@@ -65,6 +69,22 @@ pub(super) async fn request(
         (FOLDER_DIGEST, &folder_digest),
     ]);
     Ok(DeployRequest { app: app.id.clone(), revision, message, changes, source: tar, large_folders: None })
+}
+
+/// Fetches the code with its submodules into `dir`, packs it as `tar`, and returns the commit's hash.
+async fn export(
+    url: &str,
+    branch: &str,
+    dir: &Path,
+    tar: &Path,
+    access: RemoteAccess<'_>,
+) -> Result<String, SourceError> {
+    let fetched = export_commit::fetch_head(url, branch, dir, access).await;
+    let revision = fetched.map_err(|err| err.advise_if_private(PRIVATE_REPOSITORY_ADVICE))?;
+
+    let written = export_commit::write(&GitLocation::fetched(dir, url), &revision, tar, access).await;
+    written.map_err(|err| err.advise_if_private(PRIVATE_SUBMODULE_ADVICE))?;
+    Ok(revision)
 }
 
 fn pack(files: &[(&str, &str)], to: &Path) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! Runs the builds that the controller has queued. They have no client, so only a request to the controller cancels one.
 
 mod fetch;
+pub(crate) mod host_keys;
 #[cfg(test)]
 mod tests;
 mod unchanged_folder;
@@ -24,8 +25,10 @@ use crate::git::push_lock::PushLocks;
 use crate::pipeline;
 use crate::progress_output::Output;
 
-/// For each receiver.
-const MAX_BUILDS: usize = 4;
+/// Each receiver runs this many builds of any team.
+const SHARED_PLACES: usize = 4;
+/// These further places are only for teams without a running build, so that one team cannot hold up the others.
+const RESERVED_PLACES: usize = 4;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Anybody can send hints, so they must not turn into a flood of requests to the controller.
 const MIN_CLAIM_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,8 +38,13 @@ pub(crate) async fn serve(config: Config, locks: PushLocks, hint: Arc<Notify>, s
     let mut builds = JoinSet::new();
     while shutdown.run_until_cancelled(hint.notified()).await.is_some() {
         while builds.try_join_next().is_some() {}
-        while builds.len() < MAX_BUILDS {
-            let claimed = config.controller.claim_build().await.inspect_err(|err| warn!(%err, "cannot claim a build"));
+        while builds.len() < SHARED_PLACES + RESERVED_PLACES {
+            let claimed = if builds.len() < SHARED_PLACES {
+                config.controller.claim_build().await
+            } else {
+                config.controller.claim_reserved_build().await
+            };
+            let claimed = claimed.inspect_err(|err| warn!(%err, "cannot claim a build"));
             let Ok(Some(assignment)) = claimed else { break };
             builds.spawn(run(config.clone(), locks.clone(), assignment));
         }
@@ -78,7 +86,7 @@ async fn fetch_and_deploy(
     let app = config.controller.app(&assignment.build.app).await.map_err(controller_error("find the app"))?;
     let app = app.ok_or_else(|| ReceiveError::UnknownApp(assignment.build.app.clone()))?;
 
-    let fetching = tokio::time::timeout(FETCH_TIMEOUT, fetch::request(config, &app, assignment, dir.path()));
+    let fetching = tokio::time::timeout(FETCH_TIMEOUT, fetch::request(config, &app, assignment, dir.path(), out));
     let fetched = cancelled.run_until_cancelled(fetching).await.ok_or(ReceiveError::Cancelled)?;
     let request = fetched.map_err(|_| ReceiveError::SlowFetch)??;
 

@@ -59,7 +59,7 @@ impl GitServer {
 /// Returns a file of the code that a build of this branch, tag or commit gets.
 async fn fetch_file(url: &str, reference: &str, file: &str) -> Result<String, SourceError> {
     let (dir, build_env) = (tempfile::tempdir()?, BuildEnv::default());
-    let access = RemoteAccess { key: "", hosts: "", accepts_unknown_hosts: false, build_env: &build_env, rules: None };
+    let access = RemoteAccess { key: "", hosts: "", first_keys: None, build_env: &build_env, rules: None };
     let commit = export_commit::fetch_head(url, reference, dir.path(), access).await?;
 
     let tar = dir.path().join("source.tar");
