@@ -59,7 +59,7 @@ impl Names<'_> {
         }
 
         match table {
-            "grants" | "repositories" if row["app_id"].is_string() => {
+            "grants" | "repositories" | "host_keys" if row["app_id"].is_string() => {
                 row["app"] = self.apps.get(&text(&row, "app_id"))?.as_str().into();
             }
             "tokens" if row["app_ids"].is_array() => {
@@ -88,6 +88,7 @@ mod tests {
             ("grants", json!({"app_id": "2", "app": "blog"}), None),
             ("grants", json!({"app_id": null, "team": "web"}), Some(json!({"app_id": null, "team": "web-0a1b"}))),
             ("repositories", json!({"app_id": "2", "app": "blog"}), None),
+            ("host_keys", json!({"app_id": "2", "app": "blog"}), None),
             ("teams", json!({"name": "web"}), Some(json!({"name": "web-0a1b"}))),
             ("tokens", json!({"app_ids": ["2"], "apps": ["blog"]}), None),
             ("tokens", json!({"app_ids": null, "apps": []}), Some(json!({"app_ids": null, "apps": []}))),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_types::access::AppAccessChange;
-use flynn_types::controller::{App, Formation};
+use flynn_types::controller::{App, Formation, app_meta};
 use flynn_types::error::{ErrorCode, with_causes};
 use flynn_types::router::Route;
 use futures_util::{StreamExt as _, stream};
@@ -277,7 +277,8 @@ impl<'a> Restore<'a> {
         numbered.with_context(|| format!("number the releases of {name}"))?;
 
         // The backup may have been made in the middle of another restore.
-        let meta: BTreeMap<_, _> = saved.app.meta.iter().filter(|(key, _)| *key != UNFINISHED).collect();
+        let mut meta = saved_meta(&saved.app);
+        meta.remove(UNFINISHED);
         let settings =
             json!({ "meta": meta, "strategy": saved.app.strategy, "deploy_timeout": saved.app.deploy_timeout });
         client.update_app(&app.id, &settings).await.with_context(|| format!("set up app {name}")).map(drop)
@@ -293,6 +294,7 @@ impl<'a> Restore<'a> {
         let mut candidates = if self.saved.is_copy { Vec::new() } else { ids.of_app(&saved.id) }.into_iter();
 
         let mut new = App { release_id: String::new(), created_at: None, updated_at: None, ..saved.clone() };
+        new.meta = saved_meta(saved);
         let created = loop {
             new.id = candidates.next().unwrap_or_else(|| Uuid::new_v4().to_string());
             new.meta.insert(UNFINISHED.to_owned(), ids.mark(&new.id, &saved.id));
@@ -387,4 +389,13 @@ impl Member<'_> {
 
 fn unfinished(err: &Error) -> Error {
     failure(format!("only a part of it was replaced: restore it again. {}", with_causes(err)))
+}
+
+/// A system app of an earlier release controls the cluster without saying so. A new one has to say it.
+fn saved_meta(saved: &App) -> BTreeMap<String, String> {
+    let mut meta = saved.meta.clone();
+    if saved.is_system() {
+        meta.entry(app_meta::CLUSTER_ACCESS.to_owned()).or_insert_with(|| true.to_string());
+    }
+    meta
 }

@@ -193,11 +193,12 @@ async fn carry_out<'a>(
         names.apps.extend(apps.iter().find(|app| app.id == id).map(|app| (saved_id, app.name.clone())));
     }
     if !saved.is_one_app {
-        let tables = ["users", "audit_log", "notification_settings", "notification_channels"];
+        let tables = ["users", "team_domains", "audit_log", "notification_settings", "notification_channels"];
         access::copy(&saved.client, &cluster.client, &tables, &names).await?;
     }
     if !saved.is_copy {
-        access::copy(&saved.client, &cluster.client, &["grants", "tokens", "repositories"], &names).await?;
+        access::copy(&saved.client, &cluster.client, &["grants", "tokens", "repositories", "host_keys"], &names)
+            .await?;
     }
     Ok(is_complete)
 }

@@ -28,6 +28,11 @@ pub(crate) async fn restore(
         }
         // An app outside the restore keeps its id, whatever has its name now.
         let [app, target] = [from, to].map(|id| restored.get(id).unwrap_or(id));
+        if !is_new_cluster && crosses_teams(cluster, app, target).await? {
+            let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
+            report(&format!("The link from {app} to {target} connects two teams, so only `flynn link` can add it."));
+            continue;
+        }
         match cluster.set_network_rule(NetworkRule::Link { app, target }, true).await {
             Err(err) if err.is_not_found() => {
                 let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
@@ -50,4 +55,16 @@ pub(crate) async fn restore(
         cluster.set_network_rule(NetworkRule::Isolation, policy.isolated).await?;
     }
     Ok(())
+}
+
+/// One of the apps may have moved since the backup. A missing app has no team, and neither has a system app.
+async fn crosses_teams(cluster: &Client, app_id: &str, target_id: &str) -> Result<bool, ClientError> {
+    let mut teams = Vec::new();
+    for id in [app_id, target_id] {
+        if cluster.app(id).await?.is_none_or(|app| app.is_system()) {
+            return Ok(false);
+        }
+        teams.push(cluster.app_access(id).await?.team);
+    }
+    Ok(teams[0] != teams[1])
 }

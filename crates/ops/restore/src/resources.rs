@@ -1,5 +1,7 @@
 //! Loads databases beside the live ones, and gives them to their apps.
 
+use std::collections::BTreeMap;
+
 use flynn_backup::restore::LOADING_VARIABLE;
 use flynn_controller_client::{Client, ClientError};
 use flynn_types::controller::{Resource, ResourceAttachment};
@@ -64,7 +66,7 @@ impl<'a> Resources<'a> {
                 }
 
                 let label = app.loading_label(saved_id);
-                let resource = self.choose(app, role, action).await?;
+                let mut resource = self.choose(app, role, action).await?;
                 let mut abandoned = live.clone();
                 abandoned.retain(|it| {
                     it.env.get(LOADING_VARIABLE) == Some(&label) && it.apps.is_empty() && it.id != resource.id
@@ -73,7 +75,7 @@ impl<'a> Resources<'a> {
                     self.remove(unfinished).await?;
                 }
 
-                let successor =
+                let mut successor =
                     Successor { saved_id, action, resource: resource.clone(), is_swapped: false, abandoned };
                 if successor.is_new() {
                     let mut loading = resource.clone();
@@ -82,6 +84,10 @@ impl<'a> Resources<'a> {
                         .put_resource(&loading)
                         .await
                         .with_context(|| format!("record the database {saved_id}"))?;
+                }
+                if resource.id == saved_id && action.is_loaded() {
+                    resource.env = self.present_variables(saved_id).await?;
+                    successor.resource = resource.clone();
                 }
                 successors.push(successor);
 
@@ -97,6 +103,15 @@ impl<'a> Resources<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The cluster's record has the present password, if the saved one was rotated.
+    async fn present_variables(&self, id: &str) -> Result<BTreeMap<String, String>> {
+        let live = self.client.all_resources().await.with_context(|| "list the resources".into())?;
+        let present = live.into_iter().find(|it| it.id == id);
+        let mut env = present.ok_or_else(|| failure(format!("the resource {id} was removed during the restore")))?.env;
+        env.remove(LOADING_VARIABLE);
+        Ok(env)
     }
 
     async fn choose(

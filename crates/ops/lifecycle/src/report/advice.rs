@@ -208,6 +208,8 @@ impl Report {
             );
         }
 
+        self.warnings.extend(records.inherited_access);
+
         let mut certificates = records.certificates;
         certificates.retain(|(row, _)| row.expires_at < now + TimeDelta::days(CERTIFICATE_WARNING_DAYS));
         certificates.sort_by_key(|(row, _)| (row.domain.clone(), row.expires_at));

@@ -6,6 +6,7 @@ use chrono::{DateTime, Utc};
 use flynn_catalogue::Component;
 use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{App, JobState};
+use flynn_types::report::Warning;
 
 use super::CertificateRow;
 
@@ -33,6 +34,8 @@ pub(super) struct Records {
     pub(super) waiting_jobs: BTreeMap<(String, String), String>,
     /// The names of the apps that a restore is switching, or was switching when it was interrupted.
     pub(super) half_restored_apps: Vec<String>,
+    /// The access that an updated cluster keeps, and that a new one would refuse.
+    pub(super) inherited_access: Vec<Warning>,
 }
 
 /// Each source has its own command to replace a certificate.
@@ -57,6 +60,8 @@ impl Records {
             apps.values().find(|app| app.name == "status").and_then(|app| app.meta.get("last-backup")?.parse().ok());
         records.last_backup = backup.and_then(|backup| backup.completed_at?.0).max(noted);
         records.stored_backups = controller.backups().await.ok()?;
+        // A controller of an earlier version refuses the request, or does not know it.
+        records.inherited_access = controller.access_warnings().await.unwrap_or_default();
 
         for job in controller.active_jobs().await.ok()?.unwrap_or_default() {
             if matches!(job.state, Some(JobState::Pending | JobState::Blocked))

@@ -93,7 +93,7 @@ impl<'a> Planner<'a, '_> {
         for resource in in_use.map_or_else(|| self.successors_of(saved), |it| vec![it]) {
             let outside = self.users_of(resource).into_iter().filter(|id| !self.is_restored(id));
             let users: Vec<_> = outside.map(|id| self.live.app(id).map_or(id, |it| &it.app.name)).collect();
-            if !users.is_empty() && !self.is_copy {
+            if !users.is_empty() && !self.is_copy && !self.would_cross_teams(saved, resource) {
                 return DatabaseAction::Stay { resource, users };
             }
         }
@@ -107,11 +107,22 @@ impl<'a> Planner<'a, '_> {
             DatabaseAction::LoadDedicated
         } else if instance.is_none() && is_own && !self.is_copy {
             DatabaseAction::Swap
-        } else if same.is_some() || may_be_deleted || self.is_copy {
+        } else if same.is_some() || may_be_deleted || self.is_copy || !self.successors_of(saved).is_empty() {
+            // A database that has a successor gets new credentials too: the saved ones may be known to somebody who has left.
             DatabaseAction::LoadBeside
         } else {
             DatabaseAction::Recreate
         }
+    }
+
+    /// Whether a restored app would gain a resource that the apps of another team use. It gets a copy of the saved data instead.
+    fn would_cross_teams(&self, saved: &Resource, resource: &Resource) -> bool {
+        let holders = self.restored.iter().filter(|app| app.saved.role_of(&saved.id).is_some());
+        let mut gaining = holders.filter(|app| app.existing().is_none_or(|it| !resource.apps.contains(&it.app.id)));
+        gaining.any(|app| {
+            let team = app.existing().map_or(&app.team, |it| &it.team);
+            resource.apps.iter().filter_map(|id| self.live.app(id)).any(|user| user.team != *team)
+        })
     }
 
     fn is_restored(&self, app_id: &str) -> bool {

@@ -223,6 +223,17 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
         ("shared with a newer app", |it| _ = it.own(&[main("db")]).newer(&[main("db")]), "db stays for newer"),
         ("left to a newer app", |it| _ = it.newer(&[main("db")]), "db stays for newer"),
         (
+            "left to an app that has moved to another team",
+            |it| _ = it.add("7", "newer", "other", &[main("db")]),
+            "LoadBeside",
+        ),
+        (
+            "shared with another team by an administrator",
+            |it| _ = it.own(&[main("db")]).add("7", "newer", "other", &[main("db")]),
+            "db stays for newer",
+        ),
+        ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
+        (
             "replaced, and then shared",
             |it| _ = it.own(&[former("db"), main("next")]).newer(&[former("db"), main("next")]),
             "next stays for newer",
