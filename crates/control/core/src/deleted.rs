@@ -37,6 +37,9 @@ pub async fn delete_app(api: &ApiState, guard: PlatformGuard, app: &App, deletio
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
     operations::check_not_held(change.sql(), &app.id).await?;
+    for resource in store::resource::of_app(change.sql(), app.uuid()?).await? {
+        operations::check_not_rotating(change.sql(), &resource.id).await?;
+    }
     guard.check_deletion(change.sql(), &app).await?;
 
     if deletion == Deletion::Purge && !app.is_system() {

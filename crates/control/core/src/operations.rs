@@ -4,6 +4,7 @@ use flynn_operations::{Attempt, RequestError, StepError};
 use flynn_store::{Error, Result, draft, parse_uuid};
 use flynn_types::error::ApiError;
 use flynn_types::operation::{Operation, OperationState};
+use flynn_types::rotation::RESOURCE_ROTATION;
 use sqlx::PgConnection;
 
 /// Fails while an operation relies on an app or a resource staying as it is. The caller holds the app's lock.
@@ -12,6 +13,14 @@ use sqlx::PgConnection;
 pub async fn check_not_held(sql: &mut PgConnection, object_id: &str) -> Result<()> {
     match flynn_operations::holder_of(sql, parse_uuid(object_id)?).await? {
         Some(holder) if holder.can_cancel || holder.state == OperationState::Undoing => Err(busy(&holder)),
+        _ => Ok(()),
+    }
+}
+
+/// Fails while a rotation works on the resource. Without the resource or its app, it would leave an earlier password working.
+pub(crate) async fn check_not_rotating(sql: &mut PgConnection, resource_id: &str) -> Result<()> {
+    match flynn_operations::holder_of(sql, parse_uuid(resource_id)?).await? {
+        Some(holder) if holder.kind == RESOURCE_ROTATION => Err(busy(&holder)),
         _ => Ok(()),
     }
 }

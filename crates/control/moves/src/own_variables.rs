@@ -37,6 +37,7 @@ impl<'a> OwnVariables<'a> {
                 kind => release.processes.entry(kind.to_owned()).or_default().env.extend(change.env),
             }
         }
+        let release = AppData::of(sql, app).await?.with_present_passwords(release);
         Ok(Self { release, attachment })
     }
 

@@ -12,6 +12,7 @@ mod tokens;
 mod users;
 
 use flynn_endpoints::Endpoints;
+pub use footprint::advise_rotations;
 
 pub fn endpoints() -> Endpoints {
     Endpoints::new()

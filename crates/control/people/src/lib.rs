@@ -17,6 +17,6 @@ mod login;
 mod mail;
 mod upkeep;
 
-pub use api::endpoints;
+pub use api::{advise_rotations, endpoints};
 pub use login::in_front_of;
 pub use upkeep::tasks;

@@ -58,9 +58,12 @@ pub async fn delete(sql: &mut PgConnection, email: &str) -> Result<()> {
 }
 
 /// Ends every way into the account that a thief may have: the password, single sign-on, logins, tokens and invitations.
+///
+/// The roles from groups go with single sign-on, because the provider could no longer take them away.
 pub async fn revoke_credentials(sql: &mut PgConnection, email: &str) -> Result<()> {
     let update = sqlx::query(
-        "WITH revoked AS (DELETE FROM tokens WHERE email = $1), withdrawn AS (DELETE FROM invitations WHERE invited_by = $1)
+        "WITH revoked AS (DELETE FROM tokens WHERE email = $1), withdrawn AS (DELETE FROM invitations WHERE invited_by = $1),
+           no_longer_followed AS (DELETE FROM grants WHERE email = $1 AND is_from_group)
          UPDATE users SET password_hash = NULL, sso_identity = NULL WHERE email = $1",
     );
     update.bind(email).execute(sql).await?;

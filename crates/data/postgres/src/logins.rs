@@ -10,6 +10,7 @@ use crate::error::PostgresError;
 use crate::sql::{Sql, SqlError};
 
 const GRANT_READING: &str = include_str!("grant_reading.sql");
+const REVOKE_GUESTS: &str = include_str!("revoke_guests.sql");
 
 pub(crate) async fn has_role(sql: &mut Sql, role: &str) -> Result<bool, SqlError> {
     sql.query_bool(&format!("SELECT to_regrole('\"{role}\"') IS NOT NULL")).await
@@ -57,6 +58,17 @@ pub(crate) async fn ensure(
     ))
     .await?;
     Ok(())
+}
+
+/// Ends the access that the owner has granted to other tenants, which would outlast any change of the owner's password.
+pub(crate) async fn remove_guests(sql: &mut Sql, Tenant { user: owner, database }: &Tenant) -> Result<(), SqlError> {
+    sql.execute(format!("SET flynn.owner = '{owner}'; SET flynn.database = '{database}'")).await?;
+    sql.change_catalog(REVOKE_GUESTS).await?;
+    sql.execute(format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+         WHERE datname = '{database}' AND usename ~ '[0-9a-f]{{32}}$' AND right(usename, 32) <> '{owner}'"
+    ))
+    .await
 }
 
 /// Drops a role that can no longer log in. The owner gets whatever the role has created.

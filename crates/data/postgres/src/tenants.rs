@@ -149,6 +149,11 @@ impl Tenants for PostgresTenants {
     async fn remove_login(&self, tenant: &Tenant, login: DatabaseLogin) -> Result<(), ApiError> {
         let mut sql = self.connect().await?;
         self.remove_role(&mut sql, tenant, login).await?;
+
+        // Every rotation ends with this request.
+        if login == DatabaseLogin::Interim && sql.has_database(&tenant.database).await.map_err(unavailable)? {
+            logins::remove_guests(&mut sql, tenant).await.map_err(unavailable)?;
+        }
         sql.close().await;
         Ok(())
     }

@@ -222,7 +222,8 @@ pub(crate) fn assert_grant(platform: &Platform, app: &str, process_type: &str, g
 
 /// Needs an open network, and the apps `shop` and `bank`. All jobs run `release`.
 pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
-    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
+    let meta = json!({"flynn-system-app": "true", "flynn-cluster-access": "true"});
+    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": meta})).unwrap();
     for (app, caller) in [
         ("shop", Caller::AppJob { name: "shop".into(), id: String::new() }),
         ("bank", Caller::AppJob { name: "bank".into(), id: String::new() }),

@@ -91,7 +91,8 @@ fn one_node_is_bootstrapped_and_runs_an_app_from_its_first_release_to_its_end() 
     let line = node.host.output(["flynn-host", "cli-add-command"]).unwrap();
     assert!(printed.contains(line.trim()), "{line} is not in {printed}");
 
-    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
+    let meta = json!({"flynn-system-app": "true", "flynn-cluster-access": "true"});
+    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": meta})).unwrap();
     let resources_before = platform.settled_resources().unwrap();
     let inventory_before = node.baseline().unwrap();
     let (app, one) = create_with_curl(&platform).unwrap();

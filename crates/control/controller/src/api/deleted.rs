@@ -40,7 +40,8 @@ async fn undelete(
     let task_api = api.clone();
     let undeleting = async move {
         let mut change = task_api.change().await?;
-        let (undeleted, resources) = deleted::undelete(&task_api, &mut change, &caller, &id, options).await?;
+        let (mut undeleted, resources) = deleted::undelete(&task_api, &mut change, &caller, &id, options).await?;
+        undeleted.warnings.extend(flynn_people::advise_rotations(change.sql(), &undeleted.app, &resources).await?);
 
         // Last, because nothing here is undone if the request fails.
         for resource in &resources {

@@ -22,7 +22,7 @@ pub fn hide(document: &mut Value, clearance: Clearance) -> BTreeSet<String> {
 
 /// Like [`hide`]. With `only`, it also hides all secrets but the variables with those names.
 pub fn hide_except(document: &mut Value, clearance: Clearance, only: Option<&[String]>) -> BTreeSet<String> {
-    let mut search = Search { clearance, only, revealed: BTreeSet::new() };
+    let mut search = Search { clearance, only, is_in_tags: false, revealed: BTreeSet::new() };
     search.visit(document);
     search.revealed
 }
@@ -35,6 +35,8 @@ pub fn may_be_in(text: &str) -> bool {
 struct Search<'a> {
     clearance: Clearance,
     only: Option<&'a [String]>,
+    /// Users choose the names of tags, so one may look like the field of a private key.
+    is_in_tags: bool,
     revealed: BTreeSet<String>,
 }
 
@@ -61,10 +63,15 @@ impl Search<'_> {
                     }
                 }
                 ("meta", _) if is_text_map => {}
+                ("tags", tags) if !self.is_in_tags => {
+                    self.is_in_tags = true;
+                    self.visit(tags);
+                    self.is_in_tags = false;
+                }
                 // An image's id is the hash of its manifest, so the manifest is either whole or absent.
                 ("manifest", manifest) if manifest.get("rootfs").is_some() => {}
                 ("key" | "tls_key" | "private_key" | "account_key" | "totp_key", value)
-                    if value.is_string() && value != "" =>
+                    if value.is_string() && value != "" && !self.is_in_tags =>
                 {
                     self.guard("a private key", value, Clearance::Everything);
                 }
@@ -108,8 +115,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_tag_named_key_is_no_secret() {
+        let formation = json!({ "tags": { "web": { "key": "blue" } } });
+        let mut shown = formation.clone();
+
+        hide(&mut shown, Clearance::Nothing);
+
+        assert_eq!(shown, formation);
+    }
+
+    #[test]
     fn no_name_of_a_process_type_exposes_its_variables() {
-        for kind in ["web", "env", "meta", "manifest", "key", "users", "args", "artifacts", "uuid"] {
+        for kind in ["web", "env", "meta", "manifest", "key", "users", "args", "artifacts", "uuid", "tags"] {
             let mut release = json!({ "meta": { "key": "kept" }, "processes": { kind: { "env": { "A": "secret" } } } });
 
             assert!(hide(&mut release, Clearance::Nothing).is_empty());

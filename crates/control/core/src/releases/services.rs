@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use flynn_store as store;
 use flynn_store::{HasUuid, Result, invalid};
 use flynn_types::controller::{App, Release};
+use flynn_types::team::TeamLimit;
 use sqlx::PgConnection;
 
 use crate::domain::MAX_LABEL_LEN;
@@ -16,6 +17,9 @@ pub const MAX_SERVICE_LIST_BYTES: usize = 480 << 10;
 /// The bytes that a service with one owner takes there beside the two names.
 const ENTRY_BYTES: usize = 52;
 const MAX_SERVICES_PER_APP: usize = 200;
+/// The last quarter of the list is for teams with few services, so that no single team can fill it.
+const RESERVED_BYTES: usize = MAX_SERVICE_LIST_BYTES / 4;
+const FEW_SERVICES: i64 = 200;
 
 /// Returns the services that `current` lacks, each with a process type that declares it.
 pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTreeMap<&'a str, &'a str> {
@@ -42,6 +46,10 @@ pub(super) async fn check_size(
     }
 
     let existing = store::release::services_of(sql, app.uuid()?).await?;
+    let team = store::access::get(sql, app.uuid()?).await?.team;
+    let has_few = store::limit::usage(sql, &team, TeamLimit::Services).await?.unwrap_or_default() < FEW_SERVICES;
+    let max_bytes = if has_few { MAX_SERVICE_LIST_BYTES } else { MAX_SERVICE_LIST_BYTES - RESERVED_BYTES };
+
     let own_prefix = format!("{}-", app.service_prefix());
     let mut count = existing.len();
     let mut bytes = api.service_list_bytes.load(Ordering::Relaxed);
@@ -56,7 +64,7 @@ pub(super) async fn check_size(
             format!(
                 "would give the app more than {MAX_SERVICES_PER_APP} services: `flynn release delete` frees those of old releases"
             )
-        } else if bytes > MAX_SERVICE_LIST_BYTES {
+        } else if bytes > max_bytes {
             "would add a service, but the cluster has as many as it can protect: delete unused apps or releases"
                 .to_owned()
         } else {

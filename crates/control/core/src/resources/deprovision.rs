@@ -53,6 +53,7 @@ pub async fn deprovision(
     }
     audit::describe(format!("Delete the {} resource {id}", provider.name));
     operations::check_not_held(&mut sql, &resource.id).await?;
+    operations::check_not_rotating(&mut sql, &resource.id).await?;
     for app in &resource.apps {
         match store::app::get(&mut sql, app).await {
             Err(Error::NotFound) => {}

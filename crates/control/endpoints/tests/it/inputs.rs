@@ -146,6 +146,14 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
         ("put", "/apps/{app}/access/{email}", "/apps/shop/access/a@example.com".into(), json!({ "role": "admin" })),
         ("post", "/invitations", "/invitations".into(), json!({ "email": "a@example.com" })),
         ("post", "/tokens", "/tokens".into(), json!({ "name": "ci" })),
+        ("post", "/teams/{team}/tokens", "/teams/default/tokens".into(), json!({ "name": "ci" })),
+        ("put", "/teams/{team}/limits/{limit}", "/teams/default/limits/builds".into(), json!({ "limit": 8 })),
+        (
+            "post",
+            "/apps/{app}/host-keys",
+            "/apps/shop/host-keys".into(),
+            json!({ "host": "example.com", "algorithm": "ssh-ed25519", "public": "AAAA" }),
+        ),
         ("post", "/access-records/{table}", "/access-records/teams".into(), json!({ "rows": [] })),
         ("post", "/apps", "/apps".to_owned(), json!({})),
         ("post", "/apps/{app}", "/apps/shop".into(), json!({})),
@@ -315,7 +323,11 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 28] = [
+const BODILESS: [&str; 32] = [
+    "/apps/{app}/resources/{id}/read-only",
+    "/apps/{app}/resources/{id}/rotate",
+    "/teams/{team}/domains/{domain}",
+    "/teams/{team}/login-rule/{rule}",
     "/instances/{name}/give-up",
     "/volumes/{id}/decommission",
     "/backups",

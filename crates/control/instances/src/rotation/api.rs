@@ -39,6 +39,7 @@ async fn start(
     QueryInput(options): QueryInput<Options>,
 ) -> Result<Json<Operation>> {
     let mut change = api.change().await?;
+    store::app::lock(change.sql(), &app.id).await?; // waits for a deletion of the app
     let database = Database::of_app(change.sql(), &caller, Action::Deploy, &app, &resource_id).await?;
 
     // The apps stay free, because the operation itself deploys them. A move of this resource waits for it.

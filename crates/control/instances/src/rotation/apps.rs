@@ -114,6 +114,27 @@ pub(super) async fn jobs_with(api: &ApiState, app_ids: &[String], passwords: &[S
     Ok(jobs)
 }
 
+/// Stops the one-off jobs and scheduled runs that have one of the passwords, and returns their ids.
+pub(super) async fn stop_jobs_with(api: &ApiState, app_ids: &[String], passwords: &[String]) -> Result<Vec<String>> {
+    let hosts = hosts::all_if_any(api).await?;
+    let mut stopped = Vec::new();
+    for job in jobs_with(api, app_ids, passwords).await? {
+        // The scheduler is already stopping the other jobs of the earlier release.
+        let is_one_off = job.meta(metadata::FORMATION).is_empty();
+        let Some(host) = hosts.iter().find(|host| is_one_off && job.id.starts_with(&format!("{}-", host.id))) else {
+            continue;
+        };
+        match host.client.stop_job(&job.id).await {
+            Err(err) if err.is_retryable() => {
+                return Err(ApiError::unavailable(format!("cannot stop {}: {err}", job.id)).into());
+            }
+            // Any other refusal means that the job has ended meanwhile.
+            _ => stopped.push(job.id),
+        }
+    }
+    Ok(stopped)
+}
+
 /// Returns the ids of the apps that these jobs belong to.
 pub(super) fn apps_of(jobs: &[Job]) -> Vec<String> {
     let ids: BTreeSet<_> = jobs.iter().map(|job| job.meta(metadata::APP).to_owned()).collect();

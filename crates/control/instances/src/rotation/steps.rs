@@ -197,7 +197,18 @@ impl<'a> Rotation<'a> {
 
         let mut ending = database.credentials.overlapping.clone();
         ending.push(database.credentials.interim.clone());
-        self.wait_until_unused(&database, &ending).await
+        self.wait_until_unused(&database, &ending).await?;
+        if database.has_further_users() {
+            return Ok(());
+        }
+
+        // A Redis cannot tell which password a connection has used, so only the end of its job surely closes it.
+        let stopped = apps::stop_jobs_with(self.api, &database.resource.apps, &database.credentials.retired).await?;
+        if !stopped.is_empty() {
+            let message = format!("These jobs had an earlier password, and were stopped: {}.", stopped.join(", "));
+            self.attempt.add_message(&mut *self.api.sql().await?, &message).await?;
+        }
+        Ok(())
     }
 
     async fn retire(&self) -> Result<()> {

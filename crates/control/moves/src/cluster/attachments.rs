@@ -29,6 +29,11 @@ pub(super) async fn switch(
     };
     messages
         .extend(redirected.map(|names| format!("These variables of yours now lead to the restored copy: {names}.")));
+    if !store::credentials::get(change.sql(), &old.resource.id).await?.read_only.is_empty() {
+        messages.push(
+            "The read-only address still leads to the old copy: `flynn resource read-only` makes a new one.".to_owned(),
+        );
+    }
 
     let description = format!("{} {}", notes.title(), label(&old));
     let new_release_id = releases::renew_stopped_as(change, app, own.release, &description).await?.id;

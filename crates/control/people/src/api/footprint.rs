@@ -10,10 +10,11 @@ use flynn_core::auth::{Caller, Permission};
 use flynn_core::{ApiState, resources};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_store as store;
-use flynn_store::Result;
 use flynn_store::access::OwnedApp;
+use flynn_store::{AppUuid, Result};
 use flynn_types::access::{Action, Role};
 use flynn_types::account::{AppFootprint, ExposedDatabase, Footprint, SetUpItem};
+use flynn_types::controller::Resource;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
@@ -27,6 +28,13 @@ const EXPOSURE: &str = "SELECT app_id, coalesce(array_agg(DISTINCT description) 
         OR kind = 'change' AND request ~ '^PUT /apps/[^/]+/repository$'
         OR request ~ '/(terminal|exec|attach|port-forward)')
     FROM audit_log WHERE actor = $1 AND app_id IS NOT NULL AND kind IN ('reveal', 'change') GROUP BY app_id";
+
+/// Returns the people who have worked on an app with the resource `$1`, and who are no developers of the app `$2` in the team `$3`.
+const FORMER_READERS: &str = "SELECT DISTINCT actor FROM audit_log
+    WHERE app_id IN (SELECT app_id FROM app_resources WHERE resource_id = $1) AND kind IN ('reveal', 'change') AND actor LIKE '%@%'
+      AND actor NOT IN (SELECT email FROM users WHERE is_admin)
+      AND actor NOT IN (SELECT email FROM grants WHERE role <> 'viewer' AND (app_id = $2 OR team = $3))
+    ORDER BY actor LIMIT 10";
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -76,30 +84,63 @@ async fn read(
 }
 
 async fn exposed_apps(sql: &mut PgConnection, email: &str, apps: Vec<OwnedApp>) -> Result<Vec<AppFootprint>> {
-    let rows: Vec<(Uuid, Vec<String>, bool)> = sqlx::query_as(EXPOSURE).bind(email).fetch_all(&mut *sql).await?;
+    let mut rows: Vec<(Uuid, Vec<String>, bool)> = sqlx::query_as(EXPOSURE).bind(email).fetch_all(&mut *sql).await?;
+    rows.retain(|(_, reveals, has_run_code)| *has_run_code || !reveals.is_empty());
+
+    // A password may be part of a variable with any name, so every database counts, also one that only other apps use by now.
+    let app_ids: Vec<_> = rows.iter().map(|(id, ..)| AppUuid(*id)).collect();
+    let attachments = store::attachment::of_apps(sql, &app_ids).await?;
+    let known: BTreeSet<_> = attachments.into_iter().map(|stored| stored.attachment.resource.id).collect();
 
     let mut exposed = Vec::new();
     for owned in apps {
-        let Some((_, reveals, has_run_code)) = rows.iter().find(|(id, ..)| *id == owned.id.0) else { continue };
-        let lists = reveals.iter().map(|description| description.trim_start_matches(REVEAL_PREFIX));
-        let secrets: BTreeSet<_> = lists.flat_map(|list| list.split(", ")).map(str::to_owned).collect();
-        if secrets.is_empty() && !has_run_code {
+        let databases = databases_of(sql, &owned, &known).await?;
+        let row = rows.iter().find(|(id, ..)| *id == owned.id.0);
+        if row.is_none() && databases.is_empty() {
             continue;
         }
 
-        // A password may also be part of a variable with any name, so every database counts.
-        let databases = databases_of(sql, &owned).await?;
-        let secrets = secrets.into_iter().collect();
-        exposed.push(AppFootprint { app: owned.app.name, secrets, has_run_code: *has_run_code, databases });
+        let reveals = row.iter().flat_map(|(_, reveals, _)| reveals);
+        let lists = reveals.map(|description| description.trim_start_matches(REVEAL_PREFIX));
+        let secrets: BTreeSet<_> = lists.flat_map(|list| list.split(", ")).map(str::to_owned).collect();
+        let has_run_code = row.is_some_and(|(.., has_run_code)| *has_run_code);
+        exposed.push(AppFootprint { app: owned.app.name, secrets: Vec::from_iter(secrets), has_run_code, databases });
     }
     Ok(exposed)
 }
 
-/// Includes the detached databases that the app has used last, because their passwords still work.
-async fn databases_of(sql: &mut PgConnection, owned: &OwnedApp) -> Result<Vec<ExposedDatabase>> {
+/// Returns advice for each database that has come back with a password which somebody without access may know.
+///
+/// A deleted database has no password to change, so the removal of a person cannot offer that.
+pub async fn advise_rotations(sql: &mut PgConnection, app: &str, revived: &[Resource]) -> Result<Vec<String>> {
+    let owned = store::access::find(sql, app).await?;
+    let ids = revived.iter().map(|resource| resource.id.clone()).collect();
+
+    let mut advice = Vec::new();
+    for ExposedDatabase { id, name, .. } in databases_of(sql, &owned, &ids).await?.iter().filter(|it| it.can_rotate) {
+        let people = sqlx::query_scalar(FORMER_READERS).bind(store::parse_uuid(id)?).bind(owned.id).bind(&owned.team);
+        let people: Vec<String> = people.fetch_all(&mut *sql).await?;
+        if !people.is_empty() {
+            let people = people.join(", ");
+            advice.push(format!("{people} may still know the password of {name}: flynn -a {app} resource rotate {id}"));
+        }
+    }
+    Ok(advice)
+}
+
+/// Returns those of `ids` that the app has. Includes the detached ones that it has used last, because their passwords still work.
+async fn databases_of(
+    sql: &mut PgConnection,
+    owned: &OwnedApp,
+    ids: &BTreeSet<String>,
+) -> Result<Vec<ExposedDatabase>> {
     let mut databases = Vec::new();
     for stored in store::attachment::of_apps(sql, &[owned.id]).await? {
         let attachment = stored.attachment;
+        if !ids.contains(&attachment.resource.id) {
+            continue;
+        }
+
         let id = store::parse_uuid(&attachment.resource.id)?;
         let is_own = store::access::of_resource(sql, id).await?.iter().any(|owner| owner.id == owned.id);
         if !is_own || store::resource::get_deleted(sql, id).await?.is_some() {

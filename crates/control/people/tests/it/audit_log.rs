@@ -25,7 +25,10 @@ async fn a_developers_login_reading_change_and_refusal_are_recorded() {
         "login  Log in the client",
         "reveal shop Reveal OF_TYPE, PGPASSWORD, SECRET",
         "change shop Create a release that changes COLOUR",
-        "change shop Deploy a release",
+        &format!(
+            "change shop Deploy the release {:.17}",
+            company.controller.get("/apps/shop").await.json::<flynn_types::controller::App>().release_id
+        ),
         "refusal shop you need the role admin for the app ",
     ];
     assert_eq!(lines, expected);

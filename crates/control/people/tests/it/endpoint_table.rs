@@ -18,8 +18,10 @@ async fn endpoints(company: &Company) -> Vec<(Method, String)> {
             endpoints.push((method.to_uppercase().parse().unwrap(), path.clone()));
         }
     }
-    // The other requests need the objects.
-    endpoints.sort_by_key(|(method, path)| (method != Method::GET, method == Method::DELETE, path == "/apps/{app}"));
+    // The other requests need the objects, and the callers' logins.
+    endpoints.sort_by_key(|(method, path)| {
+        (method != Method::GET, method == Method::DELETE, path == "/logins", path == "/apps/{app}")
+    });
     endpoints
 }
 
@@ -43,6 +45,8 @@ fn url(company: &Company, pattern: &str) -> String {
         "{name}" => "SECRET",
         "{provider}" => "db",
         "{kind}" => "http",
+        "{action}" => "reveal",
+        "{rule}" => "any",
         "{email}" => "colleague@example.com",
         _ if segment.starts_with('{') => "1",
         _ => segment,
@@ -99,7 +103,9 @@ async fn every_endpoint_answers_each_caller_as_the_table_says() {
         for (is_protected, callers) in
             [(true, &[&developer][..]), (false, &[&stranger, &viewer, &narrow, &developer, &admin])]
         {
-            company.controller.post("/apps/shop/access", &json!({ "is_protected": is_protected })).await.empty();
+            if pattern != "/logins" {
+                company.controller.post("/apps/shop/access", &json!({ "is_protected": is_protected })).await.empty();
+            }
             for caller in callers {
                 row.push(outcome(&company, caller, &method, &pattern).await);
             }

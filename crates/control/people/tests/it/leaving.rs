@@ -1,6 +1,7 @@
 //! A person leaves, or their account was stolen.
 
-use flynn_test_controller::{Company, PASSWORD, RESOURCE, id_of};
+use flynn_controller::Mode;
+use flynn_test_controller::{Caller, Company, Controller, PASSWORD, RESOURCE, id_of};
 use flynn_types::access::{Invitation, Token};
 use serde_json::{Value, json};
 
@@ -94,6 +95,38 @@ async fn a_lead_learns_what_a_former_developer_has_read_and_set_up() {
     }
     for part in ["other", "0 4 * * *", "/hook"] {
         assert!(!footprint.to_string().contains(part), "{part}: {footprint}");
+    }
+}
+
+#[tokio::test]
+async fn a_database_counts_as_known_after_the_app_that_has_shown_it_is_gone() {
+    let company = Company::new().await;
+    let leaver = company.member("leaver", "web", "admin").await;
+    leaver.post("/apps?team=web", json!({ "name": "staging" })).await.says(200, "");
+    leaver.put(&format!("/providers/db/resources/{RESOURCE}/apps/staging"), Value::Null).await.says(200, "");
+    leaver.get("/apps/staging/resources").await.says(200, "m4rker");
+    leaver.delete(&format!("/providers/db/resources/{RESOURCE}/apps/staging")).await.says(200, "");
+
+    let footprint: Value = company.controller.get("/users/leaver@example.com/footprint?app=shop").await.json();
+
+    assert_eq!(footprint["apps"][0]["databases"][0]["id"], RESOURCE);
+}
+
+#[tokio::test]
+async fn an_updated_cluster_lists_the_access_that_it_has_kept() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let (_, token) = company.deploy_token(&developer).await;
+    company.execute("UPDATE tokens SET expires_at = '2099-01-01' WHERE kind = 'api'").await;
+    company.controller.get("/access-warnings").await.says(200, "[]");
+
+    company.execute("INSERT INTO inherited_access VALUES (true)").await;
+    let database = company.controller.database.clone();
+    let updated = Controller::start_in(database, Mode::Standalone, |_| {}).await;
+
+    Caller { controller: &updated, authorization: format!("Bearer {}", token.secret) }.get("/apps").await.says(200, "");
+    for kept in ["last longer than a new one may: ci", "every origin"] {
+        updated.get("/access-warnings").await.says(200, kept);
     }
 }
 

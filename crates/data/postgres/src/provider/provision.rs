@@ -81,6 +81,9 @@ pub(super) async fn create(sql: &mut Sql, credentials: &Credentials) -> Result<(
 pub(super) async fn remove(sql: &mut Sql, id: &ResourceId) -> Result<(), SqlError> {
     let ResourceId { user, database } = id;
     sql.execute(format!("DROP DATABASE IF EXISTS \"{database}\" WITH (FORCE)")).await?;
+    for login in flynn_types::rotation::DatabaseLogin::ALL {
+        sql.change_catalog(&format!("DROP ROLE IF EXISTS \"{}\"", login.user(user))).await?;
+    }
     sql.change_catalog(&format!("DROP ROLE IF EXISTS \"{user}\"")).await
 }
 
