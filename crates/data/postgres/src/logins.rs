@@ -11,6 +11,8 @@ use crate::sql::{Sql, SqlError};
 
 const GRANT_READING: &str = include_str!("grant_reading.sql");
 const REVOKE_GUESTS: &str = include_str!("revoke_guests.sql");
+/// Matches the owners of databases and their further roles, but none of the platform's roles.
+const TENANT_ROLES: &str = "^([a-z]+_)?[0-9a-f]{28,32}$";
 
 pub(crate) async fn has_role(sql: &mut Sql, role: &str) -> Result<bool, SqlError> {
     sql.query_bool(&format!("SELECT to_regrole('\"{role}\"') IS NOT NULL")).await
@@ -62,11 +64,17 @@ pub(crate) async fn ensure(
 
 /// Ends the access that the owner has granted to other tenants, which would outlast any change of the owner's password.
 pub(crate) async fn remove_guests(sql: &mut Sql, Tenant { user: owner, database }: &Tenant) -> Result<(), SqlError> {
-    sql.execute(format!("SET flynn.owner = '{owner}'; SET flynn.database = '{database}'")).await?;
+    let further: Vec<_> = DatabaseLogin::ALL.iter().map(|login| login.user(owner)).collect();
+    let own = format!("^({owner}|{})$", further.join("|"));
+
+    sql.execute(format!(
+        "SET flynn.database = '{database}'; SET flynn.tenants = '{TENANT_ROLES}'; SET flynn.own = '{own}'"
+    ))
+    .await?;
     sql.change_catalog(REVOKE_GUESTS).await?;
     sql.execute(format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-         WHERE datname = '{database}' AND usename ~ '[0-9a-f]{{32}}$' AND right(usename, 32) <> '{owner}'"
+         WHERE datname = '{database}' AND usename ~ '{TENANT_ROLES}' AND usename !~ '{own}'"
     ))
     .await
 }

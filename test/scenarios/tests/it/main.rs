@@ -4,6 +4,7 @@
 //! function named like a test, sometimes in another file. It may depend on the stories before it, and runs only through
 //! the `#[test]` that calls it.
 
+mod access;
 mod apis_follow_their_rules;
 mod apps_are_isolated;
 mod apps_are_kept_out;

@@ -1,0 +1,98 @@
+//! Access can be taken back, and one team cannot touch another.
+
+mod leaving;
+mod model;
+mod sequences;
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use flynn_harness::{ClusterOptions, wait_until};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on};
+use flynn_types::controller::App;
+use flynn_types::host::{ActiveJob, JobStatus, metadata};
+use http::Method;
+use serde_json::json;
+
+use crate::databases::cluster;
+use crate::users_push_code::Repository;
+
+/// Creates an app that runs `app.py`, with a database of PostgreSQL that has the table `orders`.
+fn start_app(platform: &Platform, operator: &Repository<'_>, team: &str, name: &str) -> App {
+    let app = platform.call(Method::POST, &format!("/apps?team={team}"), json!({"name": name})).unwrap();
+    let app: App = serde_json::from_value(app).unwrap();
+
+    let mut web = Platform::web(&app, "");
+    web["args"] = json!(["python3", "-c", include_str!("app.py")]);
+    let release = platform.release_of(&app, &Platform::app_image("test-database-app").unwrap(), web).unwrap();
+    platform.set_release(&app, &release).unwrap();
+
+    operator.run(&format!(
+        "export FLYNN_APP={name}; flynn deployment min-uptime 0; flynn env set SECRET=secret-of-{}; flynn resource add postgres
+        flynn pg psql -- -c 'CREATE TABLE orders AS SELECT 7 AS id'; flynn scale web=1",
+        app.id
+    ));
+    app
+}
+
+/// Returns the address of the app's only job.
+fn job_address(platform: &Platform, app_id: &str) -> anyhow::Result<String> {
+    let jobs = block_on(Node::of(platform.cluster.host(0)).api().jobs(true))?;
+    let is_web = |job: &&ActiveJob| (job.job.meta(metadata::APP), job.job.meta(metadata::TYPE)) == (app_id, "web");
+    let job =
+        jobs.values().filter(is_web).find(|job| job.status == JobStatus::Running).context("the app has no job")?;
+    Ok(format!("{}:8080", job.internal_ip))
+}
+
+/// Sends a request of `app.py` with these addresses to the app's job, and returns the addresses that work there.
+fn ask_job(platform: &Platform, app_id: &str, path: &str, urls: &BTreeSet<String>) -> BTreeSet<String> {
+    let query: Vec<_> = urls.iter().map(|url| url.replace('%', "%25").replace('&', "%26")).collect();
+    let answer = wait_until(CHANGE_TIMEOUT, "the job answers", || {
+        let url = format!("http://{}{path}?{}", job_address(platform, app_id)?, query.join("&"));
+        platform.cluster.host(0).output(["curl", "-sSfm", "60", "--globoff", &url])
+    });
+    serde_json::from_str(&answer.unwrap()).unwrap()
+}
+
+/// Both parts share a cluster, because starting it and its databases takes as long as either part.
+#[test]
+fn a_developer_leaves_under_load_and_two_teams_stay_apart() {
+    let platform = cluster(ClusterOptions::default(), &["postgres-17", "valkey", "mariadb"], None);
+    let user = User::at(&platform).unwrap();
+
+    let operator = Repository::new(&platform, &user, "operator");
+    leaving::a_developer_leaves(&platform, &operator, &["mysql", "redis"]);
+    sequences::run(&platform, &operator, sequences::ROUND.len());
+}
+
+mod slow {
+    use super::*;
+    use crate::everyday_commands_lose_nothing::STEPS_VAR;
+
+    #[test]
+    fn a_developer_of_an_app_with_mongodb_leaves_and_a_release_command_hangs() {
+        let platform = cluster(ClusterOptions::default(), &["postgres-17", "mongodb"], None);
+        let user = User::at(&platform).unwrap();
+
+        leaving::a_developer_leaves(&platform, &Repository::new(&platform, &user, "operator"), &["mongodb"]);
+        a_release_command_ends_at_the_time_limit(&Repository::new(&platform, &user, "hanging"));
+    }
+
+    fn a_release_command_ends_at_the_time_limit(shell: &Repository<'_>) {
+        shell.commit("index.html", "hanging");
+        shell.commit("Procfile", "release: while :; do echo migrating; sleep 1; done\n");
+        shell.run("flynn team create slow; flynn team quota slow build-minutes=1; flynn create --team slow hanging");
+
+        crate::users_push_code::assert_contains(&shell.refused("git push flynn main"), &["time limit of 1 min"]);
+        crate::databases::wait_for_output(shell, "flynn ps -q", "");
+    }
+
+    #[test]
+    fn two_teams_stay_apart_in_a_long_sequence() {
+        let steps = std::env::var(STEPS_VAR).map_or(6 * sequences::ROUND.len(), |text| text.parse().unwrap());
+        let platform = cluster(ClusterOptions::default(), &["postgres-17"], None);
+        let user = User::at(&platform).unwrap();
+
+        sequences::run(&platform, &Repository::new(&platform, &user, "operator"), steps);
+    }
+}
