@@ -11,7 +11,7 @@ use super::{Outcome, print};
 
 #[derive(Args)]
 pub(super) struct AdminLink {
-    /// The administrator's address. An existing account gets a new password, and loses its second factor
+    /// The administrator's address. An existing account loses its password, logins and tokens at once, and its second factor with the link
     email: Option<String>,
 }
 

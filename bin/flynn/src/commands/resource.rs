@@ -218,7 +218,10 @@ async fn list(controller: &Client, app: &str, arguments: &Arguments) -> Result<(
 
 /// Returns the name of a resource's URL. The longer ones are variants, such as the address of a pool.
 fn address_variable<'a>(names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
-    names.map(String::as_str).filter(|name| name.ends_with("_URL")).min_by_key(|name| name.len())
+    names
+        .map(String::as_str)
+        .filter(|name| name.ends_with("_URL") || name.ends_with("_URI"))
+        .min_by_key(|name| name.len())
 }
 
 /// Whether the resource is in a server of this cluster. Only then can the cluster rotate its password and keep its deleted data.

@@ -62,7 +62,8 @@ pub(crate) async fn send_password_link(api: &ApiState, email: &str, url: &str) -
     let cluster = &api.config.default_route_domain;
     let body = format!(
         "Somebody has asked for a new password for your account at {cluster}. If that was not you, ignore this message.\n\n\
-         Open this link to choose the password. It works once, for an hour, and ends your logins and your tokens.\n\n{url}\n"
+         Open this link to choose the password. It works once, for an hour, and ends your logins and your tokens.\n\
+         If you also use single sign-on, connect it again afterwards.\n\n{url}\n"
     );
     flynn_notifications::send_mail(api, email, format!("Choose a new password for {cluster}"), body).await
 }

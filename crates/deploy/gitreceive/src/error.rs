@@ -42,7 +42,7 @@ pub enum ReceiveError {
     #[error("the build was stopped: the client disconnected, or somebody cancelled it")]
     Cancelled,
     #[error(
-        "the build has reached its team's time limit of {0} min, and the app is unchanged: \
+        "the build or its release command was stopped at the team's time limit of {0} min, and the app keeps its release: \
          an administrator can raise it with `flynn team quota TEAM build-minutes=MINUTES`"
     )]
     TimeLimit(u64),

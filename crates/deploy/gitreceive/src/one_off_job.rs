@@ -11,6 +11,10 @@ use tokio::time::Instant;
 
 use crate::progress_output::Output;
 
+const SIGKILL: u32 = 9;
+const SIGTERM: u32 = 15;
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Why a job has no exit status.
 #[derive(Debug, thiserror::Error)]
 pub enum JobError {
@@ -20,7 +24,7 @@ pub enum JobError {
     Lost(#[from] Detached),
     #[error("it printed nothing for {} minutes", .0.as_secs() / 60)]
     Idle(Duration),
-    #[error("the build's time limit has passed")]
+    #[error("it was stopped at the team's time limit for builds")]
     Overdue,
     /// An error that the job's host reported.
     #[error("{0}")]
@@ -49,8 +53,24 @@ pub(crate) async fn run(
 
     out.waits_for(purpose);
     let result = follow(&mut job, timeout, out).await;
+    if matches!(result, Err(JobError::Overdue)) {
+        stop(&mut job, out).await;
+    }
     job.leave().await;
     result
+}
+
+/// A release command outlives its client. It must end here, because the next push would start a second one beside it.
+async fn stop<S>(job: &mut Attachment<S>, out: &Output)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    for signal in [SIGTERM, SIGKILL] {
+        job.send(&Frame::Signal(signal));
+        if !matches!(follow(job, Timeout::At(Instant::now() + STOP_TIMEOUT), out).await, Err(JobError::Overdue)) {
+            return;
+        }
+    }
 }
 
 async fn follow<S>(job: &mut Attachment<S>, timeout: Timeout, out: &Output) -> Result<i32, JobError>

@@ -1,11 +1,13 @@
 //! Copies teams, people, roles and tokens, with the names that their apps and teams have in the running cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_controller_client::{Client, ClientError};
+use flynn_types::team::LoginRule;
 use serde_json::Value;
 
 use crate::error::{Result, ResultExt as _};
+use crate::report;
 
 /// The names in the running cluster.
 pub(crate) struct Names<'a> {
@@ -13,6 +15,10 @@ pub(crate) struct Names<'a> {
     pub(crate) teams: &'a BTreeMap<String, String>,
     /// By the app's id in the backup. Has only the apps that were restored.
     pub(crate) apps: BTreeMap<String, String>,
+    /// The teams that keep their own rules and limits, because they are in use.
+    pub(crate) settled_teams: BTreeSet<String>,
+    /// The restore of one app must not admit anybody to the others.
+    pub(crate) is_one_app: bool,
 }
 
 /// Returns the id of each team, by its name.
@@ -25,6 +31,19 @@ pub(crate) async fn team_ids(client: &Client) -> Result<BTreeMap<String, String>
         after = Some(text(last, "id"));
         ids.extend(rows.iter().map(|row| (text(row, "name"), text(row, "id"))));
     }
+}
+
+/// A restore does not bring the settings of single sign-on, without which the members of such a team have no roles.
+pub(crate) async fn warn_of_missing_provider(client: &Client) -> Result<(), ClientError> {
+    for team in team_ids(client).await?.keys() {
+        if client.team_rules(team).await?.is_some_and(|rules| rules.login_rule == LoginRule::SingleSignOn) {
+            report(&format!(
+                "Warning: the team {team} requires single sign-on, which this cluster lacks. Set it up, or run \
+                 `flynn team require {team} nothing`."
+            ));
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn copy(from: &Client, to: &Client, tables: &[&str], names: &Names<'_>) -> Result<()> {
@@ -67,6 +86,8 @@ impl Names<'_> {
                 let names: Vec<_> = ids.filter_map(|id| self.apps.get(id).cloned()).collect();
                 row["apps"] = Some(names).filter(|names| !names.is_empty())?.into();
             }
+            "tokens" if self.is_one_app => return None,
+            "teams" if self.settled_teams.contains(&text(&row, "name")) => return None,
             _ => {}
         }
         Some(row)
@@ -80,9 +101,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn one_app_of_another_cluster_changes_no_team_and_brings_no_token_for_all_apps() {
+        let (teams, apps) = (BTreeMap::new(), [("1".to_owned(), "shop".to_owned())].into());
+        let names = Names { teams: &teams, apps, settled_teams: ["web".to_owned()].into(), is_one_app: true };
+
+        for (table, saved, is_copied) in [
+            ("teams", json!({"name": "web", "login_rule": "single-sign-on"}), false),
+            ("teams", json!({"name": "new"}), true),
+            ("tokens", json!({"team": "web", "app_ids": null}), false),
+            ("tokens", json!({"team": "web", "app_ids": ["1"]}), true),
+        ] {
+            assert_eq!(names.translate(table, saved.clone()).is_some(), is_copied, "{saved}");
+        }
+    }
+
+    #[test]
     fn roles_tokens_and_repositories_follow_the_restored_app_and_never_its_namesake() {
         let teams = BTreeMap::from([("web".to_owned(), "web-0a1b".to_owned())]);
-        let names = Names { teams: &teams, apps: [("1".to_owned(), "store".to_owned())].into() };
+        let apps = [("1".to_owned(), "store".to_owned())].into();
+        let names = Names { teams: &teams, apps, settled_teams: BTreeSet::new(), is_one_app: false };
         for (table, saved, expected) in [
             ("grants", json!({"app_id": "1", "app": "shop"}), Some(json!({"app_id": "1", "app": "store"}))),
             ("grants", json!({"app_id": "2", "app": "blog"}), None),

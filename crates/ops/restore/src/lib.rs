@@ -48,7 +48,7 @@ mod tenants;
 pub mod tools;
 mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::PathBuf;
 
@@ -161,8 +161,7 @@ async fn carry_out<'a>(
     is_new_cluster: bool,
 ) -> Result<bool> {
     let mut restore = app::Restore::new(saved, server, cluster, plan)?;
-    let mut names = access::Names { teams: &plan.teams, apps: BTreeMap::new() };
-    access::copy(&saved.client, &cluster.client, &["teams"], &names).await?;
+    let mut names = copy_teams(plan, saved, cluster, is_new_cluster).await?;
     restore.copy_shared_files().await;
 
     let mut is_complete = true;
@@ -201,6 +200,29 @@ async fn carry_out<'a>(
             .await?;
     }
     Ok(is_complete)
+}
+
+/// Only the restore of a whole backup into a new cluster changes the teams that exist.
+async fn copy_teams<'a>(
+    plan: &'a Plan<'a>,
+    saved: &SavedCluster,
+    cluster: &Cluster,
+    is_new_cluster: bool,
+) -> Result<access::Names<'a>> {
+    let listing = || "list the cluster's teams".to_owned();
+    let mut settled_teams: BTreeSet<_> =
+        access::team_ids(&cluster.client).await.with_context(listing)?.into_keys().collect();
+    if is_new_cluster && !saved.is_one_app {
+        settled_teams.clear();
+    }
+
+    let names =
+        access::Names { teams: &plan.teams, apps: BTreeMap::new(), settled_teams, is_one_app: saved.is_one_app };
+    access::copy(&saved.client, &cluster.client, &["teams"], &names).await?;
+    if !cluster.env.get("controller").is_some_and(|env| env.contains_key("OIDC_ISSUER")) {
+        access::warn_of_missing_provider(&cluster.client).await.with_context(listing)?;
+    }
+    Ok(names)
 }
 
 /// Returns `None` at EOF.

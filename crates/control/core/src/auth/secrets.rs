@@ -75,11 +75,12 @@ impl Search<'_> {
                 {
                     self.guard("a private key", value, Clearance::Everything);
                 }
-                // The names are no secret to a caller who could see the hashes.
+                // The names are no secret to a caller who could see the hashes. A controller of an earlier version would store
+                // an entry with three parts, if a client sent it back.
                 ("users", Value::Array(users)) if self.only.is_some() && !hides_all => {
                     for user in users {
                         let name = user.as_str().and_then(|text| text.split(':').next()).unwrap_or_default();
-                        *user = format!("{name}:{HIDDEN}:{HIDDEN}").into();
+                        *user = format!("{name}:{HIDDEN}").into();
                     }
                 }
                 ("users", Value::Array(hashes)) => {

@@ -46,9 +46,14 @@ pub(super) async fn check(
         if store::route::has_http(sql, &route.domain, route.port, &route.path, None).await? {
             return Err(ApiError::conflict("Duplicate route").into());
         }
-        if let Some(Reservation { domain, team }) = reserved::of_other_team(api, sql, route, &own.team).await? {
-            return Err(forbidden(&format!("{domain} is reserved for the team {team}, with all names below it")));
-        }
+    }
+    if moves
+        && !app.is_system()
+        && let Some(Reservation { domain, team }) = reserved::of_other_team(api, sql, route, &own.team).await?
+    {
+        // An administrator lacks no right, but has to change the reservation first. So does a restore.
+        let text = format!("{domain} is reserved for the team {team}, with all names below it");
+        return Err(if caller.is_admin() { ApiError::conflict(text).into() } else { forbidden(&text) });
     }
     // An administrator may share everything, so the owners only get entries of the audit log. Finding them reads all routes,
     // which is too slow for each of the thousands of domains that a restore adds.

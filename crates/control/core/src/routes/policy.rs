@@ -27,7 +27,7 @@ pub async fn replace_policy(api: &ApiState, app: &App, route_id: &str, mut polic
     let stored = store::route_policy::list(change.sql(), None, Some(store::parse_uuid(&route.id)?)).await?;
     let stored_users = stored.into_values().next().unwrap_or_default().users;
     for user in &mut policy.users {
-        if let Some(name) = user.strip_suffix(&format!("{HIDDEN}:{HIDDEN}")) {
+        if let Some(name) = user.strip_suffix(HIDDEN).filter(|name| name.ends_with(':')) {
             let found = stored_users.iter().find(|stored| stored.starts_with(name));
             *user = found.cloned().ok_or_else(|| invalid("users", "must have the password of each new user"))?;
         }

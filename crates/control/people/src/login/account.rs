@@ -1,6 +1,7 @@
 //! A person changes their own password, second factor and recovery codes.
 
 use axum::extract::State;
+use axum::http::HeaderMap;
 use axum::{Extension, Json};
 use flynn_core::ApiState;
 use flynn_store as store;
@@ -47,6 +48,7 @@ pub(super) async fn check_password_and_code(api: &ApiState, account: &Account, f
 pub(super) async fn change_password(
     State(api): State<ApiState>,
     LoggedIn(account): LoggedIn,
+    headers: HeaderMap,
     Json(form): Json<Form>,
 ) -> Result<NewCookies> {
     check_password(&api, &account, form.password).await?;
@@ -54,8 +56,9 @@ pub(super) async fn change_password(
 
     let email = &account.user.email;
     let mut change = api.change().await?;
+    let is_from_sso = session::is_from_sso(change.sql(), &headers).await?;
     store::user::set_password(change.sql(), email, &hash).await?;
-    let new_cookies = session::begin(change.sql(), email, false).await?;
+    let new_cookies = session::begin(change.sql(), email, is_from_sso).await?;
     record(AuditKind::Change, email, "Change the password");
     change.commit().await?;
     Ok(new_cookies)

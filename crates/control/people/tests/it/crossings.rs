@@ -147,6 +147,11 @@ async fn a_reserved_domain_serves_only_its_team() {
 
     for domain in ["corp.example.org", "a.b.corp.example.org", "*.corp.example.org", "*.example.org"] {
         stranger.post("/apps/other/routes", http_route(domain, "/", "other-web")).await.says(403, "reserved");
+        company
+            .controller
+            .post("/apps/other/routes", &http_route(domain, "/", "other-web"))
+            .await
+            .says(409, "reserved");
     }
     stranger.post("/apps/other/routes", http_route("megacorp.example.org", "/", "other-web")).await.says(200, "");
     developer.post("/apps/shop/routes", http_route("www.corp.example.org", "/", "shop-web")).await.says(200, "");

@@ -86,7 +86,9 @@ impl Shop<'_> {
 
     fn read_without_writing(&mut self, reader: &Credential, providers: &[&str]) {
         for provider in ["postgres"].iter().chain(providers).filter(|provider| **provider != "redis") {
-            let url = self.run(&reader.typing(&format!("flynn resource read-only {provider} 2>/dev/null")));
+            let url = self.run(
+                &reader.typing(&format!("flynn resource read-only {provider} 2>advice || {{ cat advice; false; }}")),
+            );
             let url = url.trim();
             let (user, password) = url.split(['/', '@']).nth(2).unwrap().split_once(':').unwrap();
 

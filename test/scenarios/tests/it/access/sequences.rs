@@ -6,8 +6,12 @@
 use std::collections::BTreeSet;
 
 use flynn_scenarios::{Credential, Platform, seeded_rng};
+use flynn_types::controller::ResourceAttachment;
+use flynn_types::router::Route;
+use http::Method;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
+use serde_json::Value;
 
 use super::model::{Actor, Kind, Model, ModelApp, resources_of};
 use super::start_app;
@@ -206,9 +210,18 @@ impl<'a> Sequence<'a> {
         }
     }
 
+    /// A renamed app keeps the address of its former name, so this takes that away.
     fn free_name(&mut self) -> String {
         let free = NAMES.iter().filter(|name| self.model.live_apps().all(|(_, app)| app.name != **name));
-        (*free.choose(&mut self.random).unwrap()).to_owned()
+        let name = *free.choose(&mut self.random).unwrap();
+
+        let routes = self.platform.call(Method::GET, "/routes", Value::Null).unwrap();
+        let routes: Vec<Route> = serde_json::from_value(routes).unwrap();
+        for route in routes.iter().filter(|route| route.domain == Platform::domain(name)) {
+            let path = format!("{}/routes/http/{}", route.parent_ref.trim_start_matches("controller"), route.id);
+            self.platform.call(Method::DELETE, &path, Value::Null).unwrap();
+        }
+        name.to_owned()
     }
 
     fn change_teams(&mut self) {
@@ -268,9 +281,8 @@ impl<'a> Sequence<'a> {
 
     /// Leaves the app with its main database, so that the cluster does not grow with the number of steps.
     fn drop_extra_databases(&self, app: &ModelApp) {
-        let attachments = self.platform.call(http::Method::GET, &format!("/apps/{}/attachments", app.id), ().into());
-        let attachments: Vec<flynn_types::controller::ResourceAttachment> =
-            serde_json::from_value(attachments.unwrap()).unwrap();
+        let attachments = self.platform.call(Method::GET, &format!("/apps/{}/attachments", app.id), Value::Null);
+        let attachments: Vec<ResourceAttachment> = serde_json::from_value(attachments.unwrap()).unwrap();
 
         for resource in attachments.into_iter().filter(|it| !it.is_main).map(|it| it.resource) {
             let words = if resource.apps.len() > 1 { "detach" } else { "remove -y postgres" };
