@@ -101,6 +101,9 @@ async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut tea
     if team.is_empty() {
         let mut own = store::team::names(sql).await?;
         let best_role = own.iter().filter_map(|name| caller.role_in_team(name)).max();
+        if best_role.is_none() {
+            own.iter().try_for_each(|name| caller.check_login_rule(name))?;
+        }
         let best_role = best_role.ok_or_else(|| {
             forbidden(
                 "creating an app needs the role developer in a team, which its admins can grant, and no limited token",

@@ -38,11 +38,21 @@ impl Search<'_> {
 
     async fn add_databases(&mut self) -> Result<()> {
         for resource in store::resource::of_app(self.sql, self.own.id).await? {
-            for other in store::access::of_resource(self.sql, store::parse_uuid(&resource.id)?).await? {
-                if self.is_outside(&other) {
-                    let (name, id) = (&other.app.name, &resource.id);
-                    self.lines.push(format!("a database, with {name}: flynn -a {name} resource detach {id}"));
-                }
+            let id = store::parse_uuid(&resource.id)?;
+            let mut outside = store::access::of_resource(self.sql, id).await?;
+            outside.retain(|other| self.is_outside(other));
+
+            // The data stays with the app that has had it longest.
+            let first = store::attachment::first_user(self.sql, id).await?;
+            let own = &self.own.app.name;
+            if let Some(owner) = outside.iter().find(|other| Some(other.id) == first) {
+                let owner = &owner.app.name;
+                self.lines.push(format!("a database, which {owner} keeps: flynn -a {own} resource detach {id}"));
+                continue;
+            }
+            for name in outside.iter().map(|other| &other.app.name) {
+                self.lines
+                    .push(format!("a database, which {own} takes from {name}: flynn -a {name} resource detach {id}"));
             }
         }
         Ok(())

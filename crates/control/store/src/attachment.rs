@@ -54,6 +54,14 @@ pub async fn of_apps(sql: &mut PgConnection, apps: &[AppUuid]) -> Result<Vec<Sto
     Ok(all(&rows.bind(apps).fetch_all(sql).await?, stored)?)
 }
 
+/// Returns the app that has attached the resource before all others that have it.
+pub async fn first_user(sql: &mut PgConnection, resource_id: uuid::Uuid) -> Result<Option<AppUuid>> {
+    let query =
+        "SELECT app_id FROM app_resources WHERE resource_id = $1 AND deleted_at IS NULL ORDER BY created_at LIMIT 1";
+    let id: Option<uuid::Uuid> = sqlx::query_scalar(query).bind(resource_id).fetch_optional(sql).await?;
+    Ok(id.map(AppUuid))
+}
+
 pub async fn save(sql: &mut PgConnection, app_id: AppUuid, attachment: &ResourceAttachment) -> Result<()> {
     let upsert = sqlx::query(
         "INSERT INTO app_resources (app_id, resource_id, name, is_main) VALUES ($1, $2, $3, $4)

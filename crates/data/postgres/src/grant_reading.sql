@@ -21,5 +21,17 @@ BEGIN
   FOREACH object IN ARRAY ARRAY['USAGE ON SCHEMAS', 'SELECT ON TABLES', 'SELECT ON SEQUENCES'] LOOP
     EXECUTE format('ALTER DEFAULT PRIVILEGES FOR ROLE %I GRANT %s TO %I', owner, object, reader);
   END LOOP;
+
+  -- By default, every role may create tables and large objects. One of the reader's would make the owner's dumps fail.
+  EXECUTE format('GRANT TEMPORARY ON DATABASE %I TO %I', current_database(), owner);
+  EXECUTE format('REVOKE TEMPORARY ON DATABASE %I FROM PUBLIC', current_database());
+  FOR object IN
+    SELECT 'CREATE ON SCHEMA public' WHERE to_regnamespace('public') IS NOT NULL
+    UNION ALL SELECT 'EXECUTE ON FUNCTION ' || oid::regprocedure FROM pg_proc
+    WHERE pronamespace = 'pg_catalog'::regnamespace AND proname IN ('lo_creat', 'lo_create', 'lo_from_bytea')
+  LOOP
+    EXECUTE format('GRANT %s TO %I', object, owner);
+    EXECUTE format('REVOKE %s FROM PUBLIC', object);
+  END LOOP;
 END
 $$

@@ -130,7 +130,7 @@ impl Caller {
         Ok(objects)
     }
 
-    fn check_login_rule(&self, team: &str) -> Result<()> {
+    pub(crate) fn check_login_rule(&self, team: &str) -> Result<()> {
         let Some(rule) = self.unmet_rules.get(team) else { return Ok(()) };
         let remedy = match rule {
             LoginRule::SingleSignOn if self.api_token.is_some() => "log in by single sign-on, and create a new token",

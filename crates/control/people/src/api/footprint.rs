@@ -10,31 +10,62 @@ use flynn_core::auth::{Caller, Permission};
 use flynn_core::{ApiState, resources};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_store as store;
+use flynn_store::Result;
 use flynn_store::access::OwnedApp;
-use flynn_store::{AppUuid, Result};
 use flynn_types::access::{Action, Role};
 use flynn_types::account::{AppFootprint, ExposedDatabase, Footprint, SetUpItem};
 use flynn_types::controller::Resource;
+use flynn_types::rotation::RESOURCE_ROTATION;
 use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::email::normalize_email;
 
-/// Returns each app of the person `$1` with the descriptions of their reveals, and whether they have run code there.
+/// Selects the entries of the audit log with which somebody has run code, which can read the variables of the app.
 ///
-/// Any release can bring a command that prints the variables, and so can a build, a schedule and a job.
-const EXPOSURE: &str = "SELECT app_id, coalesce(array_agg(DISTINCT description) FILTER (WHERE kind = 'reveal'), '{}'),
-      bool_or(kind = 'change' AND request ~ '^POST (/releases|/apps/[^/]+/(jobs|builds|schedules|pending-changes))'
-        OR kind = 'change' AND request ~ '^PUT /apps/[^/]+/repository$'
-        OR request ~ '/(terminal|exec|attach|port-forward)')
-    FROM audit_log WHERE actor = $1 AND app_id IS NOT NULL AND kind IN ('reveal', 'change') GROUP BY app_id";
+/// Any release can bring a command that prints them, and so can a build, a schedule and a job.
+macro_rules! runs_code {
+    () => {
+        "(kind = 'change' AND request ~ '^POST (/releases|/apps/[^/]+/(jobs|builds|schedules|pending-changes))'
+          OR kind = 'change' AND request ~ '^PUT /apps/[^/]+/repository$'
+          OR kind IN ('reveal', 'change') AND request ~ '/(terminal|exec|attach)')"
+    };
+}
 
-/// Returns the people who have worked on an app with the resource `$1`, and who are no developers of the app `$2` in the team `$3`.
-const FORMER_READERS: &str = "SELECT DISTINCT actor FROM audit_log
-    WHERE app_id IN (SELECT app_id FROM app_resources WHERE resource_id = $1) AND kind IN ('reveal', 'change') AND actor LIKE '%@%'
-      AND actor NOT IN (SELECT email FROM users WHERE is_admin)
-      AND actor NOT IN (SELECT email FROM grants WHERE role <> 'viewer' AND (app_id = $2 OR team = $3))
-    ORDER BY actor LIMIT 10";
+/// Selects who may know the present password of which resource. That includes a resource which only other apps use by now.
+///
+/// A password may be part of a variable with any name, so every reveal counts.
+macro_rules! readers {
+    () => {
+        concat!(
+            "SELECT DISTINCT actor, resource_id FROM audit_log JOIN app_resources USING (app_id)
+             WHERE (kind = 'reveal' OR ",
+            runs_code!(),
+            ") AND NOT EXISTS (SELECT FROM operations o WHERE o.kind = $1 AND o.state = 'succeeded'
+               AND o.data->>'resource_id' = resource_id::text AND o.created_at > audit_log.created_at)"
+        )
+    };
+}
+
+/// Returns each app of the person `$1` with the descriptions of their reveals, and whether they have run code there.
+const EXPOSURE: &str = concat!(
+    "SELECT app_id, coalesce(array_agg(DISTINCT description) FILTER (WHERE kind = 'reveal'), '{}'), bool_or(",
+    runs_code!(),
+    ") FROM audit_log WHERE actor = $1 AND app_id IS NOT NULL AND kind IN ('reveal', 'change') GROUP BY app_id"
+);
+
+/// Returns the resources whose passwords the person `$2` may know.
+const KNOWN_RESOURCES: &str = concat!("SELECT resource_id::text FROM (", readers!(), " AND actor = $2) readers");
+
+/// Returns the people who may know the password of the resource `$2`, and who are no developers of the app `$3` in the team `$4`.
+const FORMER_READERS: &str = concat!(
+    "SELECT actor FROM (",
+    readers!(),
+    " AND resource_id = $2) readers
+     WHERE actor LIKE '%@%' AND actor NOT IN (SELECT email FROM users WHERE is_admin)
+       AND actor NOT IN (SELECT email FROM grants WHERE role <> 'viewer' AND (app_id = $3 OR team = $4))
+     ORDER BY actor LIMIT 10"
+);
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -87,10 +118,8 @@ async fn exposed_apps(sql: &mut PgConnection, email: &str, apps: Vec<OwnedApp>) 
     let mut rows: Vec<(Uuid, Vec<String>, bool)> = sqlx::query_as(EXPOSURE).bind(email).fetch_all(&mut *sql).await?;
     rows.retain(|(_, reveals, has_run_code)| *has_run_code || !reveals.is_empty());
 
-    // A password may be part of a variable with any name, so every database counts, also one that only other apps use by now.
-    let app_ids: Vec<_> = rows.iter().map(|(id, ..)| AppUuid(*id)).collect();
-    let attachments = store::attachment::of_apps(sql, &app_ids).await?;
-    let known: BTreeSet<_> = attachments.into_iter().map(|stored| stored.attachment.resource.id).collect();
+    let known = sqlx::query_scalar(KNOWN_RESOURCES).bind(RESOURCE_ROTATION).bind(email).fetch_all(&mut *sql).await?;
+    let known = BTreeSet::from_iter(known);
 
     let mut exposed = Vec::new();
     for owned in apps {
@@ -118,7 +147,11 @@ pub async fn advise_rotations(sql: &mut PgConnection, app: &str, revived: &[Reso
 
     let mut advice = Vec::new();
     for ExposedDatabase { id, name, .. } in databases_of(sql, &owned, &ids).await?.iter().filter(|it| it.can_rotate) {
-        let people = sqlx::query_scalar(FORMER_READERS).bind(store::parse_uuid(id)?).bind(owned.id).bind(&owned.team);
+        let people = sqlx::query_scalar(FORMER_READERS)
+            .bind(RESOURCE_ROTATION)
+            .bind(store::parse_uuid(id)?)
+            .bind(owned.id)
+            .bind(&owned.team);
         let people: Vec<String> = people.fetch_all(&mut *sql).await?;
         if !people.is_empty() {
             let people = people.join(", ");

@@ -57,6 +57,18 @@ async fn only_a_cluster_administrator_links_two_teams_and_the_target_can_end_it(
 }
 
 #[tokio::test]
+async fn an_app_that_has_borrowed_a_database_is_advised_to_leave_it_behind() {
+    let company = Company::new().await;
+    let both = member_of_both(&company, "admin").await;
+    staging(&company).await;
+    both.put(&format!("/providers/db/resources/{RESOURCE}/apps/staging"), Value::Null).await.says(200, "");
+
+    let refusal = both.post("/apps/staging/access", json!({ "team": "rival" })).await;
+
+    refusal.says(409, "which shop keeps: flynn -a staging resource detach");
+}
+
+#[tokio::test]
 async fn an_app_moves_only_after_it_has_stopped_sharing() {
     let (company, _, _discovery) = company_with_discovery().await;
     let both = member_of_both(&company, "admin").await;

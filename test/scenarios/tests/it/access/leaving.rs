@@ -49,6 +49,8 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
 
     assert!(load.failed.is_empty() && load.succeeded > 10, "{load:?}\n{output}");
     assert_contains(&output, &["shop", "DATABASE_URL"]);
+    let review = shop.run("flynn user review developer@example.com");
+    assert!(!review.contains("resource rotate"), "{review}");
     for credential in [&developer, &token] {
         let response = platform.api_as(credential, Method::GET, "/apps/shop", &Value::Null).unwrap();
         assert_eq!(response.status, StatusCode::UNAUTHORIZED);
@@ -106,9 +108,20 @@ impl Shop<'_> {
                 ),
             };
             assert_contains(&self.operator.refused(&format!("flynn -a shop {writing}")), &[refusal]);
+            if *provider == "postgres" {
+                self.check_creates_nothing(url);
+            }
             self.stolen.insert(url.to_owned());
         }
         assert_eq!(ask_job(self.platform, &self.app.id, "/probe", &self.stolen), self.stolen);
+    }
+
+    fn check_creates_nothing(&self, read_only_url: &str) {
+        for statement in ["CREATE TABLE report ()", "CREATE TEMP TABLE report ()", "SELECT lo_create(0)"] {
+            let line = format!("flynn -a shop pg psql -- '{read_only_url}' -c 'BEGIN READ WRITE; {statement}'");
+            assert_contains(&self.operator.refused(&line), &["permission denied"]);
+        }
+        self.run("flynn pg psql -- -c 'CREATE TABLE report (); CREATE TEMP TABLE draft (); SELECT lo_create(0)'");
     }
 
     /// Opens the database to the user of another app, and returns the address with which that user gets in.

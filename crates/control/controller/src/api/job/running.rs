@@ -64,6 +64,7 @@ async fn exec(
     mut request: Request,
 ) -> Result<Response> {
     let job = find_enterable(&api, &caller, &app, &job).await?;
+    audit::describe(format!("Run a command in {}", job.name().as_ref().unwrap_or(&job.id)));
 
     let upgrade = hyper::upgrade::on(&mut request);
     // The upgraded connection starts after the body, so the body has to be read.
