@@ -26,7 +26,9 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
     operator.run("flynn team create retail");
     let app = start_app(platform, operator, "retail", "shop");
     let mut shop = Shop { platform, operator, app, stolen: BTreeSet::new() };
-    shop.run(&format!("flynn resource add {}", providers.join(" ")));
+    if !providers.is_empty() {
+        shop.run(&format!("flynn resource add {}", providers.join(" ")));
+    }
     if providers.contains(&"mysql") {
         shop.run("flynn mysql console -- -e 'CREATE TABLE orders AS SELECT 7 AS id'");
     }
@@ -35,7 +37,7 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
     let developer = platform.join("developer@example.com", "retail", "developer").unwrap();
     let token =
         Credential(shop.run(&developer.typing("flynn token create --actions all ci 2>/dev/null")).trim().to_owned());
-    let release = shop.read_addresses(&token, providers.len() + 2);
+    let release = shop.read_addresses(&token, providers.len() + 1);
     shop.read_without_writing(&developer, providers);
     shop.run("flynn cluster backup -q --file before.tar");
 
@@ -76,12 +78,13 @@ impl Shop<'_> {
         self.operator.run(&format!("export FLYNN_APP=shop; {line}"))
     }
 
-    fn read_addresses(&mut self, reader: &Credential, count: usize) -> Release {
+    fn read_addresses(&mut self, reader: &Credential, database_count: usize) -> Release {
         let response = self.platform.api_as(reader, Method::GET, "/apps/shop/release", &Value::Null).unwrap();
         let release: Release = serde_json::from_slice(&response.body).unwrap();
         self.stolen.extend(URL_VARIABLES.iter().filter_map(|name| release.env.get(*name).cloned()));
 
-        assert_eq!(self.stolen.len(), count, "{:?}", release.env);
+        let pool_count = usize::from(release.env.contains_key("DATABASE_CONNECTION_POOL_URL"));
+        assert_eq!(self.stolen.len(), database_count + pool_count, "{:?}", release.env);
         assert_eq!(ask_job(self.platform, &self.app.id, "/probe", &self.stolen), self.stolen);
         release
     }

@@ -78,6 +78,23 @@ mod slow {
         a_release_command_ends_at_the_time_limit(&Repository::new(&platform, &user, "hanging"));
     }
 
+    /// Earlier releases put the databases of apps there, and a restore keeps their addresses.
+    #[test]
+    fn a_developer_of_an_app_in_the_platforms_server_leaves() {
+        let platform = Platform::up(ClusterOptions::default()).unwrap();
+        let user = User::at(&platform).unwrap();
+        let operator = Repository::new(&platform, &user, "operator");
+
+        leaving::a_developer_leaves(&platform, &operator, &[]);
+
+        operator
+            .run("flynn cluster restore -q -y --file before.tar --app shop; flynn -a shop resource rotate postgres");
+        let url = operator.run("flynn -a shop env get DATABASE_URL");
+        operator.run("flynn cluster restore -q -y --file before.tar --app shop");
+        assert_eq!(operator.run("flynn -a shop env get DATABASE_URL"), url);
+        assert_eq!(crate::databases::psql(&operator, "shop", "TABLE orders"), "7");
+    }
+
     fn a_release_command_ends_at_the_time_limit(shell: &Repository<'_>) {
         shell.commit("index.html", "hanging");
         shell.commit("Procfile", "release: while :; do echo migrating; sleep 1; done\n");

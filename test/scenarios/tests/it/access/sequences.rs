@@ -97,15 +97,19 @@ fn actors(platform: &Platform, operator: &Repository<'_>) -> Vec<Actor> {
         Credential(printed.trim().to_owned())
     };
 
-    let [ann, bob, mut eve] = [person("ann", "web"), person("bob", "other"), person("eve", "web")];
-    operator.run("flynn team add --role admin other eve@example.com");
-    eve.teams.insert("other");
+    // Eve changes teams. Sam stays in both, so that somebody always has a role on both sides of a crossing.
+    let [ann, bob, mut eve, mut sam] =
+        [person("ann", "web"), person("bob", "other"), person("eve", "web"), person("sam", "web")];
+    for member in [&mut eve, &mut sam] {
+        operator.run(&format!("flynn team add --role admin other {}@example.com", member.name));
+        member.teams.insert("other");
+    }
     let tokens = [
         actor("eve's token", Kind::PersonalToken, token(&eve, "--all-apps --actions all"), &TEAMS),
         actor("web's token", Kind::DeployToken, token(&ann, "--team web --all-apps"), &["web"]),
         actor("other's token", Kind::DeployToken, token(&bob, "--team other --all-apps"), &["other"]),
     ];
-    [ann, bob, eve].into_iter().chain(tokens).collect()
+    [ann, bob, eve, sam].into_iter().chain(tokens).collect()
 }
 
 impl<'a> Sequence<'a> {
@@ -158,6 +162,7 @@ impl<'a> Sequence<'a> {
             }
             Step::Attach => {
                 self.drop_extra_databases(&app);
+                self.refuse_crossing(&app, |name| format!("{flynn} resource attach {name}/postgres --as EXTRA"));
                 let line = format!("{flynn} resource attach {}/postgres --as EXTRA", other.name);
                 self.attempt(&line, |actor| actor.may_deploy(&app) && app.team == other.team);
             }
@@ -168,6 +173,7 @@ impl<'a> Sequence<'a> {
                 self.drop_extra_databases(&app);
             }
             Step::Link => {
+                self.refuse_crossing(&app, |name| format!("{flynn} link {name}"));
                 let is_within_team = app.team == other.team;
                 self.attempt(&format!("{flynn} link {}", other.name), |actor| is_within_team && actor.may_deploy(&app));
                 self.model.links.extend(is_within_team.then_some((first, second)));
@@ -187,6 +193,13 @@ impl<'a> Sequence<'a> {
         for actor in self.model.actors.iter().filter(|actor| !is_allowed(actor)) {
             let (succeeded, output) = self.operator.attempt(&actor.credential.typing(line));
             assert!(!succeeded, "{} may not type {line}: {output}", actor.name);
+        }
+    }
+
+    /// Lets everybody try a command with the name of an app of the other team.
+    fn refuse_crossing(&self, app: &ModelApp, line: impl Fn(&str) -> String) {
+        if let Some((_, foreign)) = self.model.live_apps().find(|(_, other)| other.team != app.team) {
+            self.refuse(&line(&foreign.name), |_| false);
         }
     }
 
