@@ -22,7 +22,7 @@ const ONE_OF_EVERYTHING: &str = "flynn create -r '' blog; flynn link blog; flynn
     flynn -a notes resource add redis --cache --memory 128MB
     flynn -a notes redis redis-cli EVAL 'for i = 1, 75 do redis.call(\"SETRANGE\", i, 1000000, \"x\") end' 0
     flynn cron add @yearly echo report; flynn route add http --basic-auth ann:s3cret staff.shop.test; flynn route add tcp
-    flynn team create web; flynn team quota web jobs=50; flynn access move web; flynn access protect; flynn token create deployer
+    flynn team create web; flynn team quota web jobs=50; flynn access move --force web; flynn access protect; flynn token create deployer
     flynn user invite --team web ann@example.com; flynn meta set owner=ann; flynn notification add --topics schedule-failed slack https://chat.test/
     flynn cluster log-sink add syslog syslog://127.0.0.1:5140";
 
