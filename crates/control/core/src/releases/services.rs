@@ -46,10 +46,6 @@ pub(super) async fn check_size(
     }
 
     let existing = store::release::services_of(sql, app.uuid()?).await?;
-    let team = store::access::get(sql, app.uuid()?).await?.team;
-    let has_few = store::limit::usage(sql, &team, TeamLimit::Services).await?.unwrap_or_default() < FEW_SERVICES;
-    let max_bytes = if has_few { MAX_SERVICE_LIST_BYTES } else { MAX_SERVICE_LIST_BYTES - RESERVED_BYTES };
-
     let own_prefix = format!("{}-", app.service_prefix());
     let mut count = existing.len();
     let mut bytes = api.service_list_bytes.load(Ordering::Relaxed);
@@ -64,7 +60,7 @@ pub(super) async fn check_size(
             format!(
                 "would give the app more than {MAX_SERVICES_PER_APP} services: `flynn release delete` frees those of old releases"
             )
-        } else if bytes > max_bytes {
+        } else if !has_room(sql, app, bytes).await? {
             "would add a service, but the cluster has as many as it can protect: delete unused apps or releases"
                 .to_owned()
         } else {
@@ -73,6 +69,17 @@ pub(super) async fn check_size(
         return Err(invalid(&format!("processes.{kind}.ports"), reason));
     }
     Ok(())
+}
+
+/// Whether the app may take the list to this size. Counting a team's services reads all of its releases, so that comes last.
+async fn has_room(sql: &mut PgConnection, app: &App, bytes: usize) -> Result<bool> {
+    if bytes <= MAX_SERVICE_LIST_BYTES - RESERVED_BYTES {
+        return Ok(true);
+    }
+
+    let team = store::access::get(sql, app.uuid()?).await?.team;
+    let count = store::limit::usage(sql, &team, TeamLimit::Services).await?.unwrap_or_default();
+    Ok(bytes <= MAX_SERVICE_LIST_BYTES && count < FEW_SERVICES)
 }
 
 /// Fails if one of the services belongs to other apps only. Others wait with their check until the transaction ends.
