@@ -177,12 +177,14 @@ async function removeTheColleagueAndRotateTheExposedPasswords({ admin }: Story) 
   await admin.follow("People");
   await admin.button(`Remove ${COLLEAGUE}`).click();
   await admin.check("footprint", admin.dialog.getByText("Has read DATABASE_URL."));
-  await admin.dialog.getByRole("checkbox", { name: "Rotate 2 database passwords" }).check();
+
+  // Of the app's two databases, the colleague has already rotated one after reading its address.
+  await admin.dialog.getByRole("checkbox", { name: "Rotate 1 database password" }).check();
   await admin.submit();
-  await admin.waitFor(admin.page.getByText("Rotating 2 passwords."));
+  await admin.waitFor(admin.page.getByText("Rotating 1 password."));
 
   await admin.page.goto("/apps/shop/settings/databases");
-  await waitForRotations(admin, 3);
+  await waitForRotations(admin, 2);
 }
 
 async function forgetTheKeyOfAGitServer({ admin }: Story) {

@@ -184,6 +184,6 @@ fn the_backup_file_replaces_what_was_lost(platform: &Platform, shell: &Repositor
     wait_for_data(shell, "shop");
 
     // The team is back, but an app that is replaced stays in its present team.
-    shell.run("flynn -a shop access move web");
+    shell.run("flynn -a shop access move --force web");
     assert_shop_and_box_are_complete(platform, shell);
 }
