@@ -37,7 +37,7 @@ impl Client {
         self.http.put_json(Method::PUT, &path(&["teams", team, "limits", &name.to_string()]), &NewLimit { limit }).await
     }
 
-    /// Gives a limit its default again.
+    /// Resets a limit to its default.
     pub async fn reset_team_limit(&self, team: &str, name: TeamLimit) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &path(&["teams", team, "limits", &name.to_string()])).await
     }

@@ -100,7 +100,7 @@ pub fn concerns_app(owned: &OwnedApp, may_reveal: bool) {
     touches_app(owned);
 }
 
-/// Gives an app an entry although the caller needs no right for it. Call this after the request's own app was checked.
+/// Adds an entry for an app although the caller needs no right for it. Call this after the request's own app was checked.
 pub fn touches_app(owned: &OwnedApp) {
     with(|draft| {
         let app = draft::ConcernedApp { id: owned.id.0, name: owned.app.name.clone(), team: owned.team.clone() };

@@ -125,7 +125,7 @@ pub async fn undelete(
     Ok(undeleted)
 }
 
-/// Gives an app whose team was deleted to another team, without the roles and the links that it had.
+/// Assigns an app whose team was deleted to another team, without the roles and the links that it had.
 async fn adopt(
     api: &ApiState,
     sql: &mut PgConnection,

@@ -1,4 +1,4 @@
-//! Gives a database a new password while its apps keep running: `flynn resource rotate`, an operation of `flynn-operations`.
+//! Changes the password of a database while its apps keep running: `flynn resource rotate`, an operation of `flynn-operations`.
 //!
 //! A user of PostgreSQL or MongoDB has one password, and no engine can close only the connections that have used an old one. So the
 //! apps log in as an interim user while the owner gets its new password. That takes two deployments, and leaves the owner's name

@@ -39,7 +39,8 @@ pub(crate) enum Timeout {
     At(Instant),
 }
 
-/// Runs a job, prints its output and returns its exit status. Reconnects after a lost connection. `purpose` names the job to the user, as in "the build".
+/// Runs a job, prints its output and returns its exit status. Reconnects after a lost connection. `purpose` names the
+/// job to the user, as in "the build".
 pub(crate) async fn run(
     controller: &Client,
     app: &str,

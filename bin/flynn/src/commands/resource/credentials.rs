@@ -34,7 +34,7 @@ fn is_id(reference: &str) -> bool {
     reference.len() == 36 && reference.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
-/// Gives a database a new password, and waits until the old one has ended. `name` is for the messages.
+/// Rotates the password of a database, and waits until the old one has ended. `name` is for the messages.
 pub(in crate::commands) async fn rotate(
     controller: &Client,
     app: &str,

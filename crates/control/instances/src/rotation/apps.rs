@@ -25,7 +25,7 @@ const JOB_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Round<'a> {
     pub(super) api: &'a ApiState,
     pub(super) attempt: &'a Attempt,
-    /// Tells this round's deployments from those of the others.
+    /// Distinguishes this round's deployments from those of the others.
     pub(super) name: &'a str,
     /// The text for the history of each app.
     pub(super) description: String,
@@ -141,7 +141,7 @@ pub(super) fn apps_of(jobs: &[Job]) -> Vec<String> {
     ids.into_iter().collect()
 }
 
-/// Gives one-off jobs and scheduled runs some time. Returns a sentence about those that are about to lose their database.
+/// Waits for one-off jobs and scheduled runs to end. After the timeout, returns a sentence that names those still running.
 pub(super) async fn wait_until_unused(
     api: &ApiState,
     app_ids: &[String],
