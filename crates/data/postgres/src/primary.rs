@@ -18,6 +18,8 @@ use crate::sql::{Sql, SqlError};
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long to retry until a probe commit blocks, which proves that the fence holds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a superuser's transaction may keep a new generation from taking writes.
+const BLOCKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Postgres {
     pub(crate) async fn run_as_primary(&self, state: &mut ServerState, config: &Config) -> Result<(), PostgresError> {
@@ -44,14 +46,32 @@ impl Postgres {
         }
 
         // Writes wait for these steps, so they run at the same time.
-        let roles = async { Ok(setup::create_roles(&mut sql, self.settings.password.current.expose()).await?) };
-        tokio::try_join!(self.ensure_downstream_slot(config), roles)?;
+        tokio::try_join!(self.ensure_downstream_slot(config), self.ensure_roles(&mut sql))?;
         self.admin_sessions.put(sql);
 
         let writable = state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
         self.run_as(state, &Mode::Primary { ack_policy, writable }).await?;
         info!(generation = cluster.generation, "leading");
         Ok(())
+    }
+
+    /// Sets up the platform's role, and ends the sessions that are in the way. Such a session may be waiting for a sync to confirm
+    /// its commit, and there is no sync before this step has ended.
+    async fn ensure_roles(&self, sql: &mut Sql) -> Result<(), PostgresError> {
+        let pid = sql.query_number("SELECT pg_backend_pid()::text").await?;
+        let end_blockers = async {
+            loop {
+                tokio::time::sleep(BLOCKER_TIMEOUT).await;
+                let mut other = self.sql().await?;
+                other.execute(format!("SELECT pg_terminate_backend(unnest(pg_blocking_pids({pid})))")).await?;
+                self.admin_sessions.put(other);
+            }
+        };
+
+        tokio::select! {
+            created = setup::create_roles(sql, self.settings.password.current.expose()) => Ok(created?),
+            failed = end_blockers => failed,
+        }
     }
 
     /// Whether nothing needs to change: the same generation, with the same sync.

@@ -33,10 +33,10 @@ pub(crate) async fn create_roles(sql: &mut Sql, password: &str) -> Result<(), Sq
         sql.execute("CREATE ROLE flynn").await?;
     }
     let password = sql.quote_literal(password).await?;
-    sql.execute(format!("ALTER ROLE flynn WITH LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION PASSWORD {password}"))
-        .await?;
+    let alter = format!("ALTER ROLE flynn WITH LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION PASSWORD {password}");
+    sql.change_catalog(&alter).await?;
     // An app may connect only to its own database.
-    sql.execute("REVOKE CONNECT ON DATABASE postgres, template1 FROM PUBLIC").await
+    sql.change_catalog("REVOKE CONNECT ON DATABASE postgres, template1 FROM PUBLIC").await
 }
 
 /// Prepares the template from which new databases are copied.

@@ -155,6 +155,11 @@ async fn commits_continue_when_the_sync_dies_and_the_async_replaces_it() {
     let (first, third) = (nodes[0].pid(), nodes[2].pid());
     let writer = Writer::start(vec![nodes[0].options()]);
     writer.wait_for_commits(100).await;
+
+    // An operator is changing the password. That transaction cannot end without a sync, so the primary must not wait for it.
+    let mut rotation = nodes[0].connect().await;
+    rotation.execute("BEGIN; ALTER ROLE flynn PASSWORD 'next'").await.unwrap();
+
     nodes.remove(1).kill().await;
     wait_for_state(&cluster, "there is a new sync", |state| state.generation == 2).await;
     writer.wait_for_commits(100).await;
