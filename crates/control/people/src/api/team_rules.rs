@@ -114,5 +114,7 @@ async fn reset_limit(State(api): State<ApiState>, Path((team, name)): TeamAndNam
 
     audit::concerns_team(&team);
     audit::describe(format!("Set the quota {limit}=default"));
-    change.commit().await
+    change.commit().await?;
+    api.wakeups.builds.wake();
+    Ok(())
 }
