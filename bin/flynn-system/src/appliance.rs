@@ -26,7 +26,10 @@ pub(crate) struct Options {
 
 impl Options {
     pub(crate) async fn bind(&self, port: u16) -> anyhow::Result<TcpListener> {
-        TcpListener::bind((self.listen, port)).await.with_context(|| format!("listen on port {port}"))
+        let listener =
+            TcpListener::bind((self.listen, port)).await.with_context(|| format!("listen on port {port}"))?;
+        flynn_identity::close_to_routers(&listener).context("close the API to routers")?;
+        Ok(listener)
     }
 }
 

@@ -75,6 +75,13 @@ impl Component {
         self.listen_at("PORT", default_port).await
     }
 
+    /// Like [`Self::listen`], for an API that trusts the addresses of hosts.
+    pub(crate) async fn listen_without_routers(&self, default_port: u16) -> anyhow::Result<TcpListener> {
+        let listener = self.listen(default_port).await?;
+        flynn_identity::close_to_routers(&listener).context("close the API to routers")?;
+        Ok(listener)
+    }
+
     /// Listens on the port in the environment variable `name`.
     pub(crate) async fn listen_at(&self, name: &str, default_port: u16) -> anyhow::Result<TcpListener> {
         let port = var(name).map_or(Ok(default_port), |text| text.parse());

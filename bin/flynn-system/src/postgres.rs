@@ -56,7 +56,7 @@ pub(crate) fn run_provider() -> anyhow::Result<()> {
 }
 
 async fn start_provider(component: Component) -> anyhow::Result<()> {
-    let listener = component.listen(PROVIDER_PORT).await?;
+    let listener = component.listen_without_routers(PROVIDER_PORT).await?;
     let config = ProviderConfig {
         service: service(),
         password: passwords()?,

@@ -21,7 +21,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
     let discoverd = component.discovery()?.context("DISCOVERD is not set: it must list the discoverd servers")?;
     let http = controller_key::authenticate(discoverd.http(CONTROLLER), "scheduler", "AUTH_KEY")?;
-    let listener = component.listen(DEFAULT_PORT).await?;
+    let listener = component.listen_without_routers(DEFAULT_PORT).await?;
     let identities = flynn_identity::Identities::new(Some(&discoverd));
     let config = Config {
         controller: flynn_controller_client::Client::authorized(http),

@@ -26,7 +26,9 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());
     let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first_key).map(Into::into);
     let version = crate::version().to_owned();
-    let config = Config { controller, blobstore, blobstore_key, slots: SLOTS, version };
+    // In a cluster, the catalogue hides the controller's own password from this process.
+    let asks_for_login = std::env::var_os("PGPASSWORD").is_some_and(|password| password.is_empty());
+    let config = Config { controller, asks_for_login, blobstore, blobstore_key, slots: SLOTS, version };
     let listener = component.listen(DEFAULT_PORT).await?;
     let discovery = match component.discovery()? {
         Some(client) => {

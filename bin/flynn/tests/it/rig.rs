@@ -177,6 +177,7 @@ impl Rig {
         let blobstore =
             AbortOnDropHandle::new(tokio::spawn(async move { axum::serve(listener, router).await.expect("serve") }));
         let config = flynn_worker::Config {
+            asks_for_login: false,
             controller: flynn_controller_client::Client::new(&url, KEY),
             blobstore: files,
             blobstore_key: None,

@@ -65,4 +65,22 @@ impl Client {
     pub async fn forget_host_keys(&self, app: &str) -> Result<Option<()>, ClientError> {
         if_supported(self.http.send(Method::DELETE, &app_path(app, &["host-keys"])).await)
     }
+
+    /// Takes the next queued build of a team that has no running one.
+    pub async fn claim_reserved_build(&self) -> Result<Option<BuildAssignment>, ClientError> {
+        self.http.send_json(Method::POST, "/builds/claim?reserved=true", &()).await
+    }
+
+    /// Returns the minutes that a build of the app may take. A controller of an earlier version has no limit.
+    pub async fn build_time_limit(&self, app: &str) -> Result<Option<u32>, ClientError> {
+        let minutes: Option<Option<u64>> =
+            if_supported(self.http.get_json(&app_path(app, &["build-time-limit"])).await)?;
+        Ok(minutes.flatten().and_then(|minutes| minutes.try_into().ok()))
+    }
+
+    /// Returns the key that the server has from now on, which differs if it had one already. A controller of an earlier version
+    /// remembers none.
+    pub async fn remember_host_key(&self, app: &str, key: &HostKey) -> Result<Option<HostKey>, ClientError> {
+        if_supported(self.http.send_json(Method::POST, &app_path(app, &["host-keys"]), key).await)
+    }
 }

@@ -30,7 +30,6 @@ mod monitoring;
 mod network;
 mod operations;
 mod pending_changes;
-mod receiver_limits;
 mod routes;
 mod running_jobs;
 mod schedules;
@@ -38,6 +37,7 @@ mod secrets;
 mod startup_warnings;
 mod team_rules;
 mod volumes;
+mod worker;
 
 pub use client::Client;
 pub use deployment::{DeployError, event_data};

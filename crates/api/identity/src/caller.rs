@@ -6,6 +6,11 @@ use flynn_catalogue::{Catalogue, Grant, Right};
 use flynn_types::engine::InstanceName;
 use flynn_types::host::{Job, JobIdentity, metadata};
 
+/// A worker of an earlier version does not start without the database's key, and must be able to deploy its successor. That worker
+/// has the controller's own password for the database, so the key opens nothing new.
+const EARLIER_WORKER_RIGHTS: &[Right] =
+    &[Right::ActAsWorker, Right::ReadDatabaseKey, Right::StopDatabasePeers, Right::DeleteLogs, Right::WriteLogs];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// An address outside of the cluster, or one that no job has.
@@ -29,14 +34,27 @@ impl Caller {
     pub fn of_job(job: &Job) -> Self {
         match job.identity().into() {
             Self::AppJob { name, .. } => Self::AppJob { name, id: job.meta(metadata::APP).to_owned() },
+            Self::Component(grant) if grant.has(Right::ActAsWorker) && has_database_password(job) => {
+                Self::Component(Grant { rights: EARLIER_WORKER_RIGHTS, ..grant })
+            }
             trusted => trusted,
         }
+    }
+
+    /// The router of the host that asks.
+    pub fn router() -> Self {
+        let router = Catalogue::own().component("router");
+        Self::Component(router.map_or(Grant::NONE, |router| router.grant("app")))
     }
 
     /// Whether the catalogue gives the caller this right.
     pub fn is_granted(&self, right: Right) -> bool {
         matches!(self, Self::Component(grant) if grant.has(right))
     }
+}
+
+fn has_database_password(job: &Job) -> bool {
+    job.config.env.get("PGPASSWORD").is_some_and(|password| !password.is_empty())
 }
 
 /// The callers that an endpoint accepts.
@@ -104,6 +122,21 @@ mod tests {
             job.metadata.extend(access.map(|access| ("flynn-cluster-access".to_owned(), access.to_owned())));
 
             assert_eq!(Allow::Hosts.admits(&Caller::of_job(&job)), is_admitted, "{access:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_worker_of_an_earlier_version_gets_the_key_of_the_database() {
+        for (password, gets_key) in [("", false), ("secret", true)] {
+            let mut job = Job::default();
+            let meta = [("flynn-system-app", "true"), (metadata::APP_NAME, "controller"), (metadata::TYPE, "worker")];
+            job.metadata.extend(meta.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            job.config.env.insert("PGPASSWORD".into(), password.into());
+
+            let caller = Caller::of_job(&job);
+
+            assert!(caller.is_granted(Right::ActAsWorker));
+            assert_eq!(caller.is_granted(Right::ReadDatabaseKey), gets_key, "{password:?}");
         }
     }
 

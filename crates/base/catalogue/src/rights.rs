@@ -3,6 +3,9 @@
 use flynn_types::engine::InstanceName;
 use serde::Deserialize;
 
+/// A router registers its HTTP port under this name, beside its API.
+const ROUTER_HTTP_SERVICE: &str = "router-http";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Right {
@@ -10,10 +13,12 @@ pub enum Right {
     ControlHosts,
     /// Sees the controller's key in discovery.
     ReadControllerKey,
-    /// With one of these three, sees a key of its own there, which the controller accepts for that component's work.
+    /// With one of these four, sees a key of its own there, which the controller accepts for that component's work.
     ActAsWorker,
     ActAsReceiver,
     ActAsStatus,
+    /// The host also confines the job, which shares its network: see `flynn_types::network::ROUTER_GROUP`.
+    ActAsRouter,
     /// Gets the key of the secrets in the controller's database.
     ReadDatabaseKey,
     /// Creates, inspects, limits and drops the databases of apps, through their provider.
@@ -51,13 +56,19 @@ impl Grant {
 
     /// Returns the name under which the job calls the controller.
     pub fn controller_identity(self) -> Option<&'static str> {
-        let names =
-            [(Right::ActAsWorker, "worker"), (Right::ActAsReceiver, "gitreceive"), (Right::ActAsStatus, "status")];
+        let names = [
+            (Right::ActAsWorker, "worker"),
+            (Right::ActAsReceiver, "gitreceive"),
+            (Right::ActAsStatus, "status"),
+            (Right::ActAsRouter, "router"),
+        ];
         names.into_iter().find_map(|(right, name)| self.has(right).then_some(name))
     }
 
     pub fn owns_service(self, service: &str) -> bool {
-        self.service == Some(service) || (self.instance.is_some() && self.instance == InstanceName::parse(service))
+        self.service == Some(service)
+            || (self.instance.is_some() && self.instance == InstanceName::parse(service))
+            || (self.has(Right::ActAsRouter) && service == ROUTER_HTTP_SERVICE)
     }
 
     pub fn has(self, right: Right) -> bool {

@@ -23,6 +23,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 pub use connect::connect;
+#[cfg(target_os = "linux")]
+pub use sys::set_min_ttl;
 
 const CHECKS_PER_TIMEOUT: u32 = 4;
 /// A single one may have been sent a moment ago.

@@ -1,4 +1,5 @@
-//! System calls without a safe wrapper: the kernel's view of a connection (`TCP_INFO`), and descriptors by number.
+//! System calls without a safe wrapper: the kernel's view of a connection (`TCP_INFO`), descriptors by number, and
+//! the minimum time to live.
 
 use std::time::Duration;
 
@@ -52,4 +53,20 @@ pub(crate) fn duplicate(number: std::os::fd::RawFd) -> Option<std::os::fd::Owned
         let copy = libc::fcntl(number, libc::F_DUPFD_CLOEXEC, 0);
         (copy >= 0).then(|| OwnedFd::from_raw_fd(copy))
     }
+}
+
+/// Makes the kernel drop the packets to this listener that arrive with a smaller time to live (`IP_MINTTL`).
+#[cfg(target_os = "linux")]
+pub fn set_min_ttl(listener: &tokio::net::TcpListener, ttl: u8) -> std::io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+
+    use nix::libc;
+
+    let value = libc::c_int::from(ttl);
+    let length = libc::socklen_t::try_from(size_of_val(&value)).map_err(std::io::Error::other)?;
+    // SAFETY: the kernel reads `length` bytes of `value`, which outlives the call.
+    let status = unsafe {
+        libc::setsockopt(listener.as_raw_fd(), libc::IPPROTO_IP, libc::IP_MINTTL, (&raw const value).cast(), length)
+    };
+    if status == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
 }

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::secret::Secret;
+
 /// The limits of one database. An absent field stands for the cluster's default, and 0 for no limit of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -15,6 +17,20 @@ pub struct DatabaseLimits {
     /// For the temporary files of all its queries together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub temp_bytes: Option<u64>,
+}
+
+/// The start of the name of the role with which workers use the controller's database. A migration repeats this text.
+pub const WORKER_ROLE_PREFIX: &str = "worker-";
+
+/// A user of the controller's database, for a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerLogin {
+    pub user: String,
+    #[schemars(with = "String")]
+    pub password: Secret,
+    /// Whether this is the controller's own user, because the server cannot create one for workers.
+    #[serde(default)]
+    pub is_shared: bool,
 }
 
 /// The current use of one database.

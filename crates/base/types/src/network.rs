@@ -1,7 +1,7 @@
 //! The network policy: the destinations that the jobs of apps may connect to.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
@@ -15,6 +15,16 @@ pub const TCP_ROUTE_PORTS: RangeInclusive<u16> = 3000..=3500;
 
 /// The ports of hosts that jobs may connect to: those of the routers.
 pub const ROUTER_PORTS: [RangeInclusive<u16>; 3] = [80..=80, 443..=443, TCP_ROUTE_PORTS];
+
+/// The group of a router's processes, by which the host's firewall recognises their connections. It lies just below the ids of
+/// apps' jobs, far from those of the host's own users.
+pub const ROUTER_GROUP: u32 = 1_879_048_191;
+
+/// The address from which discovery sees the router of its own host.
+pub const ROUTER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 80);
+
+/// The time to live with which a router's connections to containers start. All other callers start with 64.
+pub const ROUTER_TTL: u8 = 8;
 
 /// The addresses that are not the internet: RFC 1918, shared addresses, and the metadata services of clouds.
 pub const PRIVATE_NETWORKS: [&str; 7] = [

@@ -61,6 +61,7 @@ pub mod credentials;
 pub mod deleted;
 pub mod deployments;
 pub mod domain;
+pub mod domain_migration;
 pub mod events;
 pub mod formations;
 pub mod go_stacks;
@@ -83,6 +84,7 @@ pub mod sharing;
 mod state;
 pub mod validation;
 pub mod volumes;
+pub mod workers;
 
 pub use mode::{Discovery, Mode};
 pub use state::{ApiState, Inner, Wakeups};

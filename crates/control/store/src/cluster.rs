@@ -1,7 +1,7 @@
 //! `backups` and `domain_migrations`.
 
 use flynn_database::encryption::{decrypt_json, encrypt_json};
-use flynn_types::controller::{BackupStatus, ClusterBackup, DomainMigration};
+use flynn_types::controller::{BackupStatus, ClusterBackup, DomainMigration, TlsCert};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
@@ -66,6 +66,30 @@ pub async fn insert_migration(sql: &mut PgConnection, new: &DomainMigration) -> 
 pub async fn unfinished_migration(sql: &mut PgConnection, id: Uuid) -> Result<Option<DomainMigration>> {
     let query = sqlx::query("SELECT * FROM domain_migrations WHERE migration_id = $1 AND finished_at IS NULL");
     Ok(query.bind(id).fetch_optional(sql).await?.as_ref().map(migration).transpose()?)
+}
+
+/// Stores the certificate unless the migration has one already, and returns the stored one.
+pub async fn set_migration_certificate(sql: &mut PgConnection, id: Uuid, certificate: &TlsCert) -> Result<TlsCert> {
+    let update = sqlx::query(
+        "UPDATE domain_migrations SET tls_cert = coalesce(tls_cert, $2) WHERE migration_id = $1 RETURNING tls_cert",
+    );
+    let row = update.bind(id).bind(encrypt_json("tls_cert", certificate)).fetch_one(sql).await?;
+    Ok(decrypt_json(&row, "tls_cert")?)
+}
+
+/// Returns the certificates that a domain had when the cluster moved away from it.
+pub async fn former_certificates(sql: &mut PgConnection, domain: &str) -> Result<Vec<TlsCert>> {
+    let query = sqlx::query("SELECT old_tls_cert FROM domain_migrations WHERE old_domain = $1");
+    let rows = query.bind(domain).fetch_all(sql).await?;
+    Ok(rows.iter().map(|row| decrypt_json(row, "old_tls_cert")).collect::<sqlx::Result<_>>()?)
+}
+
+/// Returns `None` if the migration had finished before.
+pub async fn finish_migration(sql: &mut PgConnection, id: Uuid) -> Result<Option<DomainMigration>> {
+    let update = sqlx::query(
+        "UPDATE domain_migrations SET finished_at = now() WHERE migration_id = $1 AND finished_at IS NULL RETURNING *",
+    );
+    Ok(update.bind(id).fetch_optional(sql).await?.as_ref().map(migration).transpose()?)
 }
 
 fn migration(row: &PgRow) -> sqlx::Result<DomainMigration> {

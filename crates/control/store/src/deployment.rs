@@ -91,6 +91,14 @@ pub async fn unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<Optio
     Ok(sqlx::query_scalar(query).bind(app_id).fetch_optional(sql).await?)
 }
 
+/// Whether an unfinished deployment of the app leads to this release, or away from it.
+pub async fn involves(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<bool> {
+    let found = sqlx::query(
+        "SELECT FROM deployments WHERE app_id = $1 AND finished_at IS NULL AND $2 IN (old_release_id, new_release_id)",
+    );
+    Ok(found.bind(app_id).bind(release_id).fetch_optional(sql).await?.is_some())
+}
+
 pub async fn has_unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<bool> {
     Ok(unfinished(sql, app_id).await?.is_some())
 }

@@ -73,6 +73,7 @@ pub mod token;
 pub mod user;
 pub mod volume;
 pub mod volume_mount;
+pub mod worker_role;
 
 pub use change::{Change, NewEvent, Op};
 pub use columns::{Columns, all};

@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 27] = [
+const MIGRATIONS: [(i64, &str); 28] = [
     (1000, include_str!("../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../migrations/1002_limits.sql")),
@@ -34,6 +34,7 @@ const MIGRATIONS: [(i64, &str); 27] = [
     (1160, include_str!("../migrations/1160_lost_log_objects.sql")),
     (1200, include_str!("../migrations/1200_pending_changes.sql")),
     (1210, include_str!("../migrations/1210_access.sql")),
+    (1220, include_str!("../migrations/1220_worker_role.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -5,6 +5,7 @@
 //! to read them, and to write events, deployment results and the queue. It shares `flynn-store` with the controller, and has
 //! queries of its own only for the queue, for following a deployment, and for cleaning up.
 //!
+//! **Invariant:** a worker has neither the cluster's key nor that of the database, and its database role (`login`) leads to neither.
 //! **Invariant:** one worker at a time runs a job, and it acts only under a valid lease.
 //! **Invariant:** the planners and the state machine in [`deploy`] use no clock, socket or database.
 //!
@@ -33,6 +34,7 @@ mod deletion;
 pub mod deploy;
 mod domain_migration;
 mod history_retention;
+mod login;
 mod queue;
 mod server;
 
@@ -65,7 +67,7 @@ impl Context {
             Ok(Task::Deployment(task)) => deploy::run(self, &job, task.id, lease, stop).await,
             Ok(Task::AppDeletion(app)) => deletion::app(self, app.id, &lease).await,
             Ok(Task::AppGarbageCollection(task)) => deletion::old_releases(self, AppId::new(task.app_id), &lease).await,
-            Ok(Task::DomainMigration(migration)) => domain_migration::run(self, &migration.id, &lease, &stop).await,
+            Ok(Task::DomainMigration(migration)) => domain_migration::run(self, *migration, &lease, &stop).await,
             Ok(Task::ReleaseCleanup(task)) => deletion::release_files(self, task, &lease).await,
             Err(err) => JobOutcome::Failed(err.to_string()),
         }

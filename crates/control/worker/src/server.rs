@@ -22,7 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 use crate::queue::{Dispatcher, FAILED_QUEUE, NotifyListener};
-use crate::{Context, history_retention};
+use crate::{Context, history_retention, login};
 
 /// The default number of concurrent jobs.
 pub const SLOTS: usize = 10;
@@ -42,6 +42,8 @@ const BLOBSTORE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub struct Config {
     pub controller: Client,
+    /// Whether the controller names the user of the database.
+    pub asks_for_login: bool,
     /// The URL of the blob store, such as `http://blobstore.discoverd`.
     pub blobstore: String,
     /// The key for deleting files, if the blob store requires one.
@@ -95,11 +97,16 @@ pub async fn serve(
     ));
     let discoverd = discovery.as_ref().map(|discovery| discovery.client.clone());
     let prepare = async {
-        wait_until_migrated(&pool).await?;
-        flynn_database::encryption::load_keys(&pool, discoverd.as_ref()).await
+        let mut renewal = None;
+        if config.asks_for_login {
+            let login = login::wait(&config.controller, &pool).await;
+            let renewing = login::keep_current(config.controller.clone(), pool.clone(), login);
+            renewal = Some(AbortOnDropHandle::new(tokio::spawn(renewing)));
+        }
+        wait_until_migrated(&pool).await.map(|()| renewal)
     };
     let result = match shutdown.run_until_cancelled(prepare).await {
-        Some(Ok(_waiting_for_key)) => {
+        Some(Ok(_renewal_of_login)) => {
             let registration =
                 discovery.map(|discovery| discovery.client.register("controller-worker", discovery.instance));
             info!("working");

@@ -86,10 +86,10 @@ impl SharedEvent {
         self.frame.get_or_init(|| frame(&self.event)).clone()
     }
 
-    /// Returns the frame without the secrets in the instance's metadata.
-    pub(crate) fn public_frame(&self) -> Bytes {
+    /// Returns the frame with the instance as one subscriber may see it.
+    pub(crate) fn restricted_frame(&self, view: impl Fn(&str, &Instance) -> Instance) -> Bytes {
         let mut event = self.event.clone();
-        event.instance = event.instance.map(|instance| instance.without_secrets());
+        event.instance = event.instance.map(|instance| view(&event.service, &instance));
         frame(&event)
     }
 }

@@ -162,13 +162,16 @@ impl Host {
     /// Identifies a caller of this host's APIs. Only members get this far, and their firewalls stop their apps. They
     /// masquerade the jobs that control hosts, so the address of another host's container is a component that does not.
     pub fn caller(&self, ip: IpAddr) -> Caller {
+        if ip == flynn_types::network::ROUTER_ADDRESS {
+            return Caller::router();
+        }
         if let Some(caller) = self.runner.registry.caller(ip) {
             return caller;
         }
         match (ip, &*self.runner.network.borrow()) {
             (IpAddr::V4(ip), Some(network)) if network.is_for_containers(ip) => Caller::Component(Grant::NONE),
-            // A daemon that is still starting must not take a container for a host. Nor must it take the router, which calls
-            // from the bridge's address, for a container: discovery would refuse it for as long as its connection lasts.
+            // A daemon that is still starting must not take a container for a host. Nor must it take a job in its own network,
+            // which calls from the bridge's address, for a container: discovery would refuse it for as long as its connection lasts.
             (IpAddr::V4(ip), None) if self.config.container_network.contains(ip) && !is_local_address(ip.into()) => {
                 Caller::Component(Grant::NONE)
             }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::process::{Output, Stdio};
 
+use flynn_types::network::{ROUTER_ADDRESS, ROUTER_GROUP, ROUTER_TTL};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -26,6 +27,7 @@ pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
     let Config { nft_table: table, bridge_name: bridge, overlay_name: overlay, discovery_port, host_port, .. } = config;
     let network = lease.network;
     let platform = access::chain(config, lease);
+    let router = router_chain(config, lease);
     let from_component = Access::Component.matches();
     let subnets: Vec<_> = lease.subnets().map(|subnet| subnet.to_string()).collect();
     let subnets = subnets.join(", ");
@@ -43,6 +45,7 @@ pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
 flush table ip {table}
 table ip {table} {{
 {platform}
+{router}
     chain input {{
         type filter hook input priority filter; policy accept;
         {guarded}
@@ -50,9 +53,11 @@ table ip {table} {{
     chain output {{
         type filter hook output priority filter; policy accept;
         oifname "{bridge}" icmp type redirect drop
+        tcp flags & (syn | ack) == syn meta skgid {ROUTER_GROUP} jump router
     }}
     chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
+        oifname "lo" tcp dport {discovery_port} meta skgid {ROUTER_GROUP} snat to {ROUTER_ADDRESS}
         oifname "{overlay}" meta mark {COMPONENT_MARK} return
         ip saddr {{ {subnets} }} ip daddr != {network} oifname != "{bridge}" masquerade
     }}
@@ -67,6 +72,22 @@ table ip {table} {{
     }}
 }}
 "#
+    )
+}
+
+/// Returns the chain for the connections that a router opens. They have the host's addresses, and would otherwise have its rights.
+///
+/// Internal APIs in containers ignore a short time to live. Of the hosts' APIs, the router reaches only its own host's discovery,
+/// which recognises it by a translated address. The first two addresses of each subnet are a host's.
+fn router_chain(config: &Config, lease: &Lease) -> String {
+    let Config { discovery_port, host_port, .. } = config;
+    let (network, host_mask) = (lease.network, lease.subnet.host_mask());
+    format!(
+        r#"    chain router {{
+        ip daddr {network} ip daddr & {host_mask} > 0.0.0.1 ip ttl set {ROUTER_TTL} return
+        tcp dport {host_port} reject with tcp reset
+        tcp dport {discovery_port} oifname != "lo" reject with tcp reset
+    }}"#
     )
 }
 

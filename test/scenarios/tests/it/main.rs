@@ -18,6 +18,7 @@ mod certificates_come_by_themselves;
 mod clusters_are_updated;
 mod clusters_recover;
 mod clusters_run_apps;
+mod components_are_confined;
 mod components_come_and_go;
 mod crashing_releases_are_replaced;
 mod daemons_are_replaced;

@@ -124,6 +124,7 @@ async fn update(
     caller: Caller,
     body: RawBody,
 ) -> Result<Json<App>> {
+    flynn_core::workers::check_app_update(&caller, &app)?;
     body.deny_unknown_fields(&FIELDS)?;
     let input: App = body.decode()?;
     let changes = AppUpdate {

@@ -84,7 +84,7 @@ async fn is_visible(api: &ApiState, caller: &Caller, event: &Event) -> Result<bo
 fn hide_secrets(caller: &Caller, event: &mut Event) {
     let keeps_secrets = match caller.component() {
         Some(Component::Router) => event.object_type == Some(EventType::Route),
-        Some(component) => component == Component::Worker,
+        Some(_) => false,
         None => !caller.is_revocable(),
     };
     // The secrets of these have no shape by which they could be found.

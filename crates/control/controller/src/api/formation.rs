@@ -120,5 +120,6 @@ async fn put_request(
     Path((_, release)): Path<(String, String)>,
     Input(input): Input<ScaleRequestEvent>,
 ) -> Result<Json<ScaleRequest>> {
+    flynn_core::workers::check_release(&api, &caller, &app, &release).await?;
     formations::request(&api, &caller, guard, &app, &release, input).await.map(Json)
 }

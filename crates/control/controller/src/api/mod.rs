@@ -26,6 +26,7 @@ mod sink;
 mod status;
 mod volume;
 mod watch;
+mod worker;
 
 use std::sync::Arc;
 
@@ -71,6 +72,7 @@ pub fn endpoints() -> Endpoints {
         .merge(sink::endpoints())
         .merge(status::endpoints())
         .merge(volume::endpoints())
+        .merge(worker::endpoints())
         .merge(flynn_backups::endpoints())
         .merge(flynn_builds::endpoints())
         .merge(flynn_instances::endpoints())

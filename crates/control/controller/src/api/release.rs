@@ -9,7 +9,7 @@ use flynn_core::app_data::AppData;
 use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::platform_guard::PlatformGuard;
 use flynn_core::releases::{self, ReleaseOptions, TOOL_APPS};
-use flynn_core::{ApiState, audit, go_stacks};
+use flynn_core::{ApiState, audit, go_stacks, workers};
 use flynn_endpoints::{Endpoints, Input, Page, QueryInput, ReleaseRef, go_client};
 use flynn_store as store;
 use flynn_store::{HasUuid, ReleaseUuid, Result};
@@ -118,11 +118,14 @@ async fn current(
 
 async fn set_current(
     State(api): State<ApiState>,
+    caller: Caller,
     guard: PlatformGuard,
     Authorized(app): Authorized,
     Input(ReleaseRef { id, deployment }): Input<ReleaseRef>,
 ) -> Result<Json<Release>> {
-    releases::set_current(&api, guard, &app, &id.unwrap_or_default(), deployment).await.map(Json)
+    let id = id.unwrap_or_default();
+    workers::check_release(&api, &caller, &app, &id).await?;
+    releases::set_current(&api, guard, &app, &id, deployment).await.map(Json)
 }
 
 async fn delete(

@@ -35,41 +35,47 @@ const SCHEDULER: &[&str] = &[
     "PUT /apps/{app}/scale/{release}",
     "PUT /volumes/{id}",
 ];
-const DEPLOYING: &[&str] = &[
+const RECEIVER: &[&str] = &[
     "GET /apps/{app}*",
-    "GET /releases/{id}",
+    "GET /artifacts/{id}",
     "GET /deployments/{id}",
     "GET /events",
-    "POST /releases",
-    "POST /apps/{app}/deploy",
-    "POST /apps/{app}/jobs",
-    "PUT /apps/{app}/scale/{release}",
-    "DELETE /apps/{app}/formations/{release}",
-    "DELETE /apps/{app}/jobs/{job}",
-    "DELETE /apps/{app}/build-images",
-];
-const RECEIVER: &[&str] = &[
-    "GET /artifacts/{id}",
-    "GET /upload-permission",
     "GET /providers",
-    "POST /artifacts",
+    "GET /releases/{id}",
+    "GET /upload-permission",
     "POST /apps/{app}/builds",
+    "POST /apps/{app}/deploy",
+    "POST /apps/{app}/host-keys",
+    "POST /apps/{app}/jobs",
+    "POST /apps/{app}/jobs/{job}/attach",
+    "POST /apps/{app}/schedules",
+    "POST /artifacts",
     "POST /builds/*",
     "POST /providers/{provider}/resources",
-    "POST /apps/{app}/jobs/{job}/attach",
-    "POST /apps/{app}/host-keys",
-    "POST /apps/{app}/schedules",
+    "POST /releases",
     "PUT /apps/{app}/releases/{id}/failure",
+    "PUT /apps/{app}/scale/{release}",
+    "DELETE /apps/{app}/build-images",
+    "DELETE /apps/{app}/formations/{release}",
+    "DELETE /apps/{app}/jobs/{job}",
     "DELETE /apps/{app}/schedules/{number}",
 ];
+/// A worker creates neither releases nor routes. The module `workers` limits which releases it starts.
 const WORKER: &[&str] = &[
+    "GET /apps/{app}",
+    "GET /apps/{app}/log",
+    "GET /apps/{app}/releases",
+    "GET /apps/{app}/resources",
+    "GET /apps/{app}/routes",
     "GET /hosts",
-    "GET /routes",
-    "GET /route-policies",
     "POST /apps/{app}",
-    "POST /apps/{app}/route*",
+    "POST /apps/{app}/jobs",
+    "POST /domain-migrations/{id}/steps",
+    "POST /worker-login",
     "PUT /apps/{app}/release",
-    "PUT /apps/{app}/routes/{kind}/{id}",
+    "PUT /apps/{app}/scale/{release}",
+    "DELETE /apps/{app}/build-images",
+    "DELETE /apps/{app}/formations/{release}",
     "DELETE /apps/{app}/releases/{id}",
     "DELETE /apps/{app}/routes/*",
     "DELETE /providers/*",
@@ -99,21 +105,25 @@ impl Component {
 
     /// `path` is the pattern by which the endpoint is registered.
     pub fn may_call(self, method: &Method, path: &str) -> bool {
-        let lists: &[&[&str]] = match self {
-            Self::Router => &[ROUTER],
-            Self::Receiver => &[DEPLOYING, RECEIVER],
-            Self::Worker => &[DEPLOYING, WORKER],
-            Self::Scheduler => &[SCHEDULER],
-            Self::Status => &[STATUS],
+        let rules = match self {
+            Self::Router => ROUTER,
+            Self::Receiver => RECEIVER,
+            Self::Worker => WORKER,
+            Self::Scheduler => SCHEDULER,
+            Self::Status => STATUS,
         };
         let endpoint = format!("{method} {path}");
         let matches =
             |rule: &&str| rule.strip_suffix('*').map_or(*rule == endpoint, |start| endpoint.starts_with(start));
-        endpoint == "GET /.well-known/status" || lists.iter().any(|rules| rules.iter().any(matches))
+        endpoint == "GET /.well-known/status" || rules.iter().any(matches)
     }
 
     /// The releases of the platform's own apps hold the cluster's key.
     pub fn may(self, action: Action, app: &App) -> bool {
-        action == Action::Read || self != Self::Receiver || !flynn_catalogue::Component::is_component(app)
+        match self {
+            Self::Receiver => action == Action::Read || !flynn_catalogue::Component::is_component(app),
+            Self::Worker => action != Action::Reveal,
+            Self::Router | Self::Scheduler | Self::Status => true,
+        }
     }
 }

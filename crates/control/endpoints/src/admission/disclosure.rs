@@ -48,8 +48,8 @@ pub(super) async fn review(
     let clearance = match caller.component() {
         _ if is_harmless => return Ok(response),
         _ if *selection == Selection::Hidden => Clearance::Nothing,
-        Some(Component::Router | Component::Worker | Component::Scheduler) => return Ok(response),
-        Some(Component::Status) => Clearance::Nothing,
+        Some(Component::Router | Component::Scheduler) => return Ok(response),
+        Some(Component::Status | Component::Worker) => Clearance::Nothing,
         None if caller.is_admin() => Clearance::Everything,
         _ if may_reveal => Clearance::Variables,
         _ => Clearance::Nothing,

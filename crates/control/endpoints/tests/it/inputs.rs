@@ -323,7 +323,7 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 32] = [
+const BODILESS: [&str; 34] = [
     "/apps/{app}/resources/{id}/read-only",
     "/apps/{app}/resources/{id}/rotate",
     "/teams/{team}/domains/{domain}",
@@ -336,6 +336,8 @@ const BODILESS: [&str; 32] = [
     "/apps/{app}/backups/{backup}/volumes/{id}/copy",
     "/resources/{id}/dump",
     "/builds/claim",
+    "/domain-migrations/{id}/steps",
+    "/worker-login",
     "/notification-channels/{id}/test",
     "/webhooks/git/{id}",
     "/teams/{team}",

@@ -1,10 +1,12 @@
 //! Deletes an app with its routes, releases, resources, files and logs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_catalogue::Component;
 use flynn_http::Client;
 use flynn_store::{self as store, AppUuid, NewEvent};
+use flynn_types::access::HIDDEN;
 use flynn_types::controller::{AppDeletion, AppDeletionEvent, EventType};
 use flynn_types::id::AppId;
 use flynn_types::router::RouteKind;
@@ -71,24 +73,34 @@ async fn delete(context: &Context, lease: &Lease, id: &AppId, deleted: &mut AppD
     }
     let releases = controller.releases(&app).await?;
     unset_release(&context.pool, id).await?;
-    for release in releases {
+    for mut release in releases {
         lease.ensure_valid().await?;
         match controller.delete_release(&app, &release.id).await {
-            Ok(true) => deleted.deleted_releases.get_or_insert_default().push(release),
+            Ok(true) => {
+                hide_values(&mut release.env);
+                release.processes.values_mut().for_each(|process| hide_values(&mut process.env));
+                deleted.deleted_releases.get_or_insert_default().push(release);
+            }
             Ok(false) => {}
             Err(err) if err.is_retryable() => return Err(err.into()),
             Err(err) => tracing::info!(app, release = release.id, %err, "release not deleted: another app uses it"),
         }
     }
-    for resource in controller.resources(&app).await? {
+    for mut resource in controller.resources(&app).await? {
         lease.ensure_valid().await?;
         if resource.apps.iter().all(|user| *user == app)
             && controller.delete_resource(&resource.provider_id, &resource.id).await?
         {
+            hide_values(&mut resource.env);
             deleted.deleted_resources.get_or_insert_default().push(resource);
         }
     }
     Ok(())
+}
+
+/// A controller of an earlier version sends secrets, which a worker could not encrypt in its event.
+fn hide_values(env: &mut BTreeMap<String, String>) {
+    env.values_mut().for_each(|value| HIDDEN.clone_into(value));
 }
 
 async fn delete_files(context: &Context, lease: &Lease, id: &AppId) -> Result<(), DeletionError> {

@@ -10,10 +10,12 @@ use flynn_controller_client::{Client as ControllerClient, FeedEvent};
 use flynn_discoverd_client::Client as Discovery;
 use flynn_http::{Client, ClientError};
 use flynn_test_postgres::Database;
+use flynn_types::access::component_key;
 use flynn_types::controller::{
     App, Deployment, DeploymentEvent, DeploymentStatus, Event, ExpandedFormation, Formation, Job, JobState, Release,
     ScaleRequest, ScaleRequestEvent, ScaleRequestState,
 };
+use flynn_types::database::WORKER_ROLE_PREFIX;
 use flynn_types::discoverd::Instance;
 use flynn_types::image::Artifact;
 use http::Method;
@@ -75,6 +77,8 @@ impl Cluster {
         discovery: Option<Discovery>,
         change: impl FnOnce(&mut flynn_controller::Config),
     ) -> Self {
+        create_worker_role(&database).await;
+
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let mut config = flynn_controller::Config::new(KEY);
@@ -92,6 +96,14 @@ impl Cluster {
 
     pub(crate) fn controller(&self) -> ControllerClient {
         ControllerClient::new(&self.url, KEY)
+    }
+
+    pub(crate) fn controller_for_worker(&self) -> ControllerClient {
+        ControllerClient::new(&self.url, &component_key(KEY, "worker"))
+    }
+
+    pub(crate) fn http_for_worker(&self) -> Client {
+        Client::new(&self.url).with_basic_auth(&component_key(KEY, "worker"))
     }
 
     pub(crate) async fn worker(&self) -> Worker {
@@ -208,6 +220,16 @@ impl Cluster {
     }
 }
 
+/// Does the part of the platform's database provider, so that all workers of these tests have only the rights of their role.
+async fn create_worker_role(database: &Database) {
+    let create = format!(
+        r#"DO $$ BEGIN CREATE ROLE "{WORKER_ROLE_PREFIX}{}" LOGIN;
+           EXCEPTION WHEN duplicate_object OR unique_violation THEN END $$"#,
+        database.options().get_username()
+    );
+    sqlx::query(AssertSqlSafe(create)).execute(&mut database.connect().await).await.expect("create the role");
+}
+
 fn instance(url: &str) -> Instance {
     Instance::new("http", &url["http://".len()..], BTreeMap::new())
 }
@@ -246,7 +268,8 @@ impl Worker {
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let shutdown = CancellationToken::new();
         let config = flynn_worker::Config {
-            controller: cluster.controller(),
+            controller: cluster.controller_for_worker(),
+            asks_for_login: true,
             blobstore: cluster.files.clone(),
             blobstore_key: Some(FILES_KEY.into()),
             slots: flynn_worker::SLOTS,

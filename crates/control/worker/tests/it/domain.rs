@@ -139,7 +139,7 @@ async fn a_failed_migration_is_reported_and_retried_until_it_finishes() {
     let job = format!(r#"INSERT INTO que_jobs (job_class, args) VALUES ('domain_migration', '{{"id":"{id}"}}')"#);
     cluster.sql(&job).await;
     let error = wait_until("a failure is reported", async || events(&cluster, &id).await.pop()).await.error;
-    assert!(error.starts_with("make a certificate for ünï"), "{error}");
+    assert!(error.contains("make a certificate for ünï"), "{error}");
     cluster.sql(&format!("UPDATE domain_migrations SET domain = '{NEW}' WHERE migration_id = '{id}'")).await;
     let finished = wait_until("it is done at a later try", async || {
         events(&cluster, &id).await.pop()?.domain_migration.filter(|migration| migration.finished_at.is_some())

@@ -12,3 +12,4 @@ mod domain;
 mod queue;
 mod resuming;
 mod retention;
+mod rights;

@@ -8,12 +8,12 @@ use axum::http::Method;
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Right};
 use flynn_sirenia_client::{Client as PeerClient, PeerError};
-use flynn_types::database::{DatabaseLimits, DatabaseUsage};
+use flynn_types::database::{DatabaseLimits, DatabaseUsage, WORKER_ROLE_PREFIX, WorkerLogin};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::provision::{Credentials, ResourceId, create, remove};
+use super::provision::{Credentials, ResourceId, create, ensure_login, is_plain, remove};
 use super::{Database, ProviderError};
 use crate::sql::SqlError;
 
@@ -24,6 +24,7 @@ pub(super) fn endpoints() -> Endpoints<Arc<Database>> {
         .route(Method::DELETE, "/databases", Allow::HostsAnd(Right::ManageDatabases), deprovision)
         .route(Method::GET, "/databases/usage", Allow::HostsAnd(Right::ManageDatabases), usage)
         .route(Method::PUT, "/databases/limits", Allow::HostsAnd(Right::ManageDatabases), set_limits)
+        .route(Method::PUT, "/worker-role", Allow::HostsAnd(Right::ManageDatabases), put_worker_role)
 }
 
 /// A resource for the controller.
@@ -124,6 +125,21 @@ async fn deprovision(State(database): State<Arc<Database>>, Query(query): Query<
         Ok::<_, ProviderError>(())
     });
     Ok(removal.await.map_err(|err| failure(&err.to_string()))??)
+}
+
+/// Creates the role of the controller's workers, or sets its password. The controller grants that role its rights.
+async fn put_worker_role(
+    State(database): State<Arc<Database>>,
+    flynn_http::Json(login): flynn_http::Json<WorkerLogin>,
+) -> Result<(), Failure> {
+    if !login.user.starts_with(WORKER_ROLE_PREFIX) || !is_plain(&login.user) || !is_plain(login.password.expose()) {
+        return Err(ApiError::validation("", "the name or the password of the role is invalid").into());
+    }
+
+    let mut sql = database.connect().await?;
+    ensure_login(&mut sql, &login.user, &login.password).await?;
+    sql.close().await;
+    Ok(())
 }
 
 async fn ping(State(database): State<Arc<Database>>) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ use flynn_types::secret::Secret;
 use rand::Rng as _;
 use tracing::warn;
 
+use crate::logins::has_role;
 use crate::quota::DEFAULT_APP_CONNECTIONS;
 use crate::sql::{Sql, SqlError};
 
@@ -43,12 +44,21 @@ impl ResourceId {
     /// Existing clusters have names of other lengths, but only with these characters.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (user, database) = text.strip_prefix("/databases/").unwrap_or(text).split_once(':')?;
-        let name = |text: &str| {
-            let plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
-            (plain && (1..=63).contains(&text.len())).then(|| text.to_owned())
-        };
+        let name = |text: &str| is_plain(text).then(|| text.to_owned());
         Some(Self { user: name(user)?, database: name(database)? })
     }
+}
+
+/// Whether a name or a password is safe between quotes in SQL.
+pub(super) fn is_plain(text: &str) -> bool {
+    let has_plain_characters = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
+    has_plain_characters && (1..=63).contains(&text.len())
+}
+
+/// Lets a role without a database log in with this password. Both must be plain.
+pub(super) async fn ensure_login(sql: &mut Sql, role: &str, password: &Secret) -> Result<(), SqlError> {
+    let verb = if has_role(sql, role).await? { "ALTER" } else { "CREATE" };
+    sql.change_catalog(&format!("{verb} ROLE \"{role}\" LOGIN PASSWORD '{}'", password.expose())).await
 }
 
 /// Creates the role and the database. Rolls back if a step fails.

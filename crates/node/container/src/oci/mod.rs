@@ -65,9 +65,13 @@ pub(crate) fn config(
     host: &HostFacts,
 ) -> Result<Value, InvalidSpec> {
     let capabilities = capabilities::of(spec, grants, host.capabilities)?;
+    // An init that cannot change its group starts in the group of the job.
+    let can_change_group = capabilities.iter().any(|capability| capability == "CAP_SETGID");
+    let group = if can_change_group || spec.user_namespace.is_some() { 0 } else { spec.init.gid };
+
     let mut process = json!({
         "terminal": false,
-        "user": { "uid": 0, "gid": 0, "umask": 0o022 },
+        "user": { "uid": 0, "gid": group, "umask": 0o022 },
         "args": [init::INIT_PATH],
         "env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/"],
         "cwd": "/",

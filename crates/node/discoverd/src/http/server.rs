@@ -267,9 +267,9 @@ impl RequestContext {
         let overflow = subscription.overflow_signal();
         let finished = CancellationToken::new();
         let timing = &self.node.config.timing;
-        let hide_secrets = self.caller.is_restricted(service);
+        let restricted = self.caller.is_restricted(service).then_some(self.caller);
         let body =
-            super::stream::EventBody::new(subscription, hide_secrets, timing.keep_alive, finished.clone().drop_guard());
+            super::stream::EventBody::new(subscription, restricted, timing.keep_alive, finished.clone().drop_guard());
         let disconnect = self.disconnect.clone();
         let grace_period = timing.disconnect_after;
         self.tasks.spawn(async move {

@@ -10,6 +10,7 @@ use http_body::Frame;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::DropGuard;
 
+use super::caller::Caller;
 use crate::replica::{Subscription, SubscriptionError};
 
 /// One write to a connection gathers frames up to about this size.
@@ -19,8 +20,8 @@ const KEEP_ALIVE: &[u8] = b":\n";
 
 pub(super) struct EventBody {
     subscription: Option<Subscription>,
-    /// Whether to remove secrets from instance metadata.
-    hide_secrets: bool,
+    /// The subscriber, if it may not see the secrets in instance metadata.
+    restricted: Option<Caller>,
     keep_alive: Pin<Box<Sleep>>,
     period: Duration,
     /// Stops the task that watches for a slow subscriber when the stream ends.
@@ -28,9 +29,14 @@ pub(super) struct EventBody {
 }
 
 impl EventBody {
-    pub(super) fn new(subscription: Subscription, hide_secrets: bool, period: Duration, finished: DropGuard) -> Self {
+    pub(super) fn new(
+        subscription: Subscription,
+        restricted: Option<Caller>,
+        period: Duration,
+        finished: DropGuard,
+    ) -> Self {
         let keep_alive = Box::pin(tokio::time::sleep(period));
-        Self { subscription: Some(subscription), hide_secrets, keep_alive, period, _finished: finished }
+        Self { subscription: Some(subscription), restricted, keep_alive, period, _finished: finished }
     }
 }
 
@@ -47,7 +53,11 @@ impl http_body::Body for EventBody {
         while let Some(subscription) = this.subscription.as_mut() {
             match subscription.poll_next(context) {
                 Poll::Ready(Ok(event)) => {
-                    bytes.extend_from_slice(&if this.hide_secrets { event.public_frame() } else { event.frame() });
+                    let frame = match this.restricted {
+                        Some(caller) => event.restricted_frame(|service, instance| caller.view_of(service, instance)),
+                        None => event.frame(),
+                    };
+                    bytes.extend_from_slice(&frame);
                     if bytes.len() >= WRITE_BATCH_BYTES {
                         break;
                     }

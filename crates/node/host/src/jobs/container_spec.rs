@@ -10,9 +10,10 @@ use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
 use flynn_types::build::KEEPS_WORKSPACE;
 use flynn_types::error::with_causes;
-use flynn_types::host::{ActiveJob, Mountspec, metadata};
+use flynn_types::host::{ActiveJob, Job, Mountspec, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::{self, InitConfig};
+use flynn_types::network::ROUTER_GROUP;
 use flynn_volume::{IdMapping, Rootfs, RootfsOptions};
 use futures_util::future::try_join_all;
 use tracing::info;
@@ -24,6 +25,15 @@ use crate::rootfs;
 
 /// Maximum size of one job's output that waits on disk while no daemon is running.
 const SPOOL_LIMIT_BYTES: u64 = 256 << 20;
+/// With none of these can a router leave its group, change the firewall, or read and forge the host's packets.
+const ROUTER_CAPABILITIES: [&str; 3] = ["CAP_NET_BIND_SERVICE", "CAP_DAC_OVERRIDE", "CAP_KILL"];
+
+/// Whether the job is a router for which no operator has chosen a user or capabilities.
+fn is_confined_router(job: &Job) -> bool {
+    let config = &job.config;
+    let is_root = config.uid.unwrap_or_default() == 0 && config.gid.unwrap_or_default() == 0;
+    Caller::of_job(job).is_granted(Right::ActAsRouter) && is_root && config.linux_capabilities.is_none()
+}
 
 impl Runner {
     /// Prepares everything that the container needs. Errors are shown to the user.
@@ -72,6 +82,13 @@ impl Runner {
             path
         });
         let config = &job.job.config;
+
+        let mut capabilities = config.linux_capabilities.clone();
+        if is_confined_router(&job.job) {
+            init.gid = ROUTER_GROUP;
+            capabilities = Some(ROUTER_CAPABILITIES.map(str::to_owned).into());
+        }
+
         Ok(ContainerSpec {
             job_id: id.clone(),
             run_dir,
@@ -90,7 +107,7 @@ impl Runner {
             },
             mounts: config.mounts.clone(),
             volumes,
-            capabilities: config.linux_capabilities.clone(),
+            capabilities,
             allowed_devices: config.allowed_devices.clone(),
             created_devices: config.auto_created_devices.clone(),
             writeable_cgroups: config.writeable_cgroups,

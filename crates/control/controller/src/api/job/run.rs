@@ -4,9 +4,9 @@ use axum::Json;
 use axum::extract::{FromRequest as _, Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use flynn_core::ApiState;
 use flynn_core::auth::{Authorized, Caller, Revocation};
 use flynn_core::jobs::{self, AttachMode};
+use flynn_core::{ApiState, workers};
 use flynn_endpoints::Input;
 use flynn_store as store;
 use flynn_store::{HasUuid as _, Result, forbidden};
@@ -38,7 +38,8 @@ pub(super) async fn run(
 ) -> Result<Response> {
     let mut mode = attach_mode(&request);
     let upgrade = (mode != AttachMode::Detached).then(|| hyper::upgrade::on(&mut request));
-    let Input(mut new) = Input::<NewJob>::from_request(request, &()).await?;
+    let Input(new) = Input::<NewJob>::from_request(request, &()).await?;
+    let mut new = workers::confine_job(&api, &caller, &app, new).await?;
 
     let mut sql = api.sql().await?;
     if mode == AttachMode::Plain

@@ -2,11 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use flynn_database::encryption::decrypt_json;
-use flynn_types::controller::{DomainMigration, TlsCert};
-use flynn_types::router::{Certificate, Route, RouteKind};
+use flynn_store as store;
+use flynn_store::{Error, Result};
+use flynn_types::controller::{App, DomainMigration, TlsCert};
+use flynn_types::error::ErrorCode;
+use flynn_types::router::{Certificate, Route, RouteKind, RoutePolicy};
+use tracing::info;
 
-use super::{MigrationError, Migrator};
+use crate::auth::Caller;
+use crate::platform_guard::PlatformGuard;
+use crate::routes::{self, RouteUpdate};
+use crate::state::ApiState;
 
 /// Identifies an HTTP route: domain, port and path.
 type RouteKey = (String, u16, String);
@@ -75,67 +81,65 @@ fn route_copies(routes: &[Route], migration: &DomainMigration, certificate: &Tls
     copies
 }
 
-impl Migrator<'_> {
-    /// Sets the new certificate on the routes that remain from an earlier use of the domain. Clients pin the new
-    /// certificate, so the former one would lock them out.
-    pub(super) async fn replace_former_certificates(
-        &self,
-        domain: &str,
-        certificate: &TlsCert,
-    ) -> Result<(), MigrationError> {
-        let query = sqlx::query("SELECT old_tls_cert FROM domain_migrations WHERE old_domain = $1");
-        let mut former = BTreeSet::new();
-        for row in query.bind(domain).fetch_all(&self.context.pool).await? {
-            let old: TlsCert = decrypt_json(&row, "old_tls_cert")?;
-            former.insert(old.cert.trim().to_owned());
-        }
+/// Sets the new certificate on the routes that remain from an earlier use of the domain. Clients pin the new certificate, so the
+/// former one would lock them out.
+pub(super) async fn replace_former_certificates(api: &ApiState, domain: &str, certificate: &TlsCert) -> Result<()> {
+    let former = store::cluster::former_certificates(&mut *api.sql().await?, domain).await?;
+    let is_former = |cert: &str| former.iter().any(|old| old.cert.trim() == cert.trim());
 
-        let controller = &self.context.controller;
-        let routes = self.retry(async || controller.routes().await).await?;
-        for route in routes {
-            let Ok(mut route) = route else { continue };
-            let is_in_domain = replace_suffix(&route.domain, domain, domain).is_some();
-            let has_former = route.key_pair().is_some_and(|(cert, _)| former.contains(cert.trim()));
-            if !is_in_domain || !has_former {
-                continue;
-            }
-
-            self.ensure_active().await?;
-            let Some(app) = route.parent_ref.strip_prefix("controller/apps/").map(str::to_owned) else { continue };
-            route.tls_cert.clone_from(&certificate.cert);
-            route.tls_key.clone_from(&certificate.key);
-            self.retry(async || controller.update_route(&app, "http", &route.id, &route).await).await?;
+    let all = store::route::list(&mut *api.sql().await?, None).await?;
+    for mut route in all {
+        let is_in_domain = replace_suffix(&route.domain, domain, domain).is_some();
+        if !is_in_domain || !route.key_pair().is_some_and(|(cert, _)| is_former(cert)) {
+            continue;
         }
-        Ok(())
+        let Some(app) = app_of(api, &route).await? else { continue };
+
+        let id = route.id.clone();
+        route.tls_cert.clone_from(&certificate.cert);
+        route.tls_key.clone_from(&certificate.key);
+        let update = RouteUpdate { route, removes_certificate: false, sets_managed_domain: false };
+        routes::update(api, &Caller::cluster_key(), PlatformGuard::ENFORCED, &app, "http", &id, update).await?;
     }
+    Ok(())
+}
 
-    pub(super) async fn add_routes(
-        &self,
-        migration: &DomainMigration,
-        certificate: &TlsCert,
-    ) -> Result<(), MigrationError> {
-        let controller = &self.context.controller;
-        let routes = self.retry(async || controller.routes().await).await?;
-        let policies = self.retry(async || controller.route_policies("").await).await?.unwrap_or_default();
-        let readable = routes.into_iter().filter_map(|route| {
-            route.inspect_err(|err| tracing::warn!(%err, "cannot read a route: not migrated")).ok()
-        });
-        for route in route_copies(&readable.collect::<Vec<_>>(), migration, certificate) {
-            self.ensure_active().await?;
-            let Some(app) = route.parent_ref.strip_prefix("controller/apps/").map(str::to_owned) else { continue };
-            match self
-                .retry(async || controller.create_route_with_policy(&app, &route, policies.get(&route.id)).await)
-                .await
-            {
-                Ok(_) => {}
-                // The app was deleted, or the route already exists.
-                Err(MigrationError::Controller(err)) if err.is_not_found() || err.status() == Some(409) => {
-                    tracing::info!(domain = route.domain, %err, "route not copied to the new domain");
-                }
-                Err(err) => return Err(err),
+pub(super) async fn add_routes(api: &ApiState, migration: &DomainMigration, certificate: &TlsCert) -> Result<()> {
+    let all = store::route::list(&mut *api.sql().await?, None).await?;
+    let mut policies = store::route_policy::list(&mut *api.sql().await?, None, None).await?;
+
+    for route in route_copies(&all, migration, certificate) {
+        let Some(app) = app_of(api, &route).await? else { continue };
+        let domain = route.domain.clone();
+        let policy = policies.remove(&route.id);
+
+        match create(api, &app, route, policy).await {
+            // Somebody has created the route meanwhile.
+            Err(Error::Api(err)) if err.code == ErrorCode::Conflict => {
+                info!(domain, %err, "route not copied to the new domain");
             }
+            created => created?,
         }
-        Ok(())
+    }
+    Ok(())
+}
+
+async fn create(api: &ApiState, app: &App, route: Route, policy: Option<RoutePolicy>) -> Result<()> {
+    let mut change = api.change().await?;
+    let drains = route.drain_backends.then_some(true);
+    let created = routes::insert(api, &mut change, Some(&Caller::cluster_key()), app, route, drains).await?;
+    if let Some(policy) = policy {
+        routes::set_policy(&mut change, app, &created, policy).await?;
+    }
+    change.commit().await
+}
+
+/// Returns `None` if the route has no app, or the app was deleted.
+async fn app_of(api: &ApiState, route: &Route) -> Result<Option<App>> {
+    let Some(id) = route.parent_ref.strip_prefix("controller/apps/") else { return Ok(None) };
+    match store::app::get(&mut *api.sql().await?, id).await {
+        Err(Error::NotFound) => Ok(None),
+        app => app.map(Some),
     }
 }
 
