@@ -60,13 +60,18 @@ impl Identities {
         if allow.admits(&Caller::Stranger) {
             return Ok(());
         }
-        let unknown = |err| ApiError::unavailable(format!("cannot identify the caller at {ip}: {}", with_causes(&err)));
-        let caller = self.identify(ip.to_canonical()).await.map_err(unknown)?;
+        let caller = self.caller(ip).await?;
         if allow.admits(&caller) {
             return Ok(());
         }
         warn!(%ip, ?caller, "refusing a caller");
         Err(ApiError::new(ErrorCode::Forbidden, format!("{caller} may not do this; a host of the cluster may")))
+    }
+
+    /// Fails with 503 if the cluster cannot say who has this address.
+    pub async fn caller(&self, ip: IpAddr) -> Result<Caller, ApiError> {
+        let unknown = |err| ApiError::unavailable(format!("cannot identify the caller at {ip}: {}", with_causes(&err)));
+        self.identify(ip.to_canonical()).await.map_err(unknown)
     }
 
     async fn identify(&self, ip: IpAddr) -> Result<Caller, LookupError> {

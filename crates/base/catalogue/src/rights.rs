@@ -28,6 +28,8 @@ pub enum Right {
     /// Lists the usage of all databases at the primary.
     ReadDatabaseUsage,
     StopDatabasePeers,
+    /// Deletes files of the blob store without its key, which would also let the job read and replace them.
+    DeleteFiles,
     ReadLogs,
     DeleteLogs,
     /// Adds the platform's own lines to the logs of apps.

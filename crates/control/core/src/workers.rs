@@ -8,7 +8,7 @@ use std::time::Duration;
 use flynn_http::Client;
 use flynn_store as store;
 use flynn_store::{HasUuid as _, ReleaseUuid, Result, forbidden};
-use flynn_types::controller::{App, NewJob};
+use flynn_types::controller::{App, NewJob, Strategy};
 use flynn_types::database::{WORKER_ROLE_PREFIX, WorkerLogin};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::rotation::SHARED_SUFFIX_LEN;
@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use crate::auth::{Caller, Component};
+use crate::jobs::AttachMode;
 use crate::state::ApiState;
 
 const PLATFORM_SERVER_HOST: &str = "leader.postgres.discoverd";
@@ -52,12 +53,16 @@ pub fn check_app_update(caller: &Caller, app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Returns the one-off job to start. A worker may only try a process type of a release that is being deployed, as it is declared.
-pub async fn confine_job(api: &ApiState, caller: &Caller, app: &App, job: NewJob) -> Result<NewJob> {
+/// Returns the one-off job to start. A worker may only try whether the new release of a database starts: with a declared command, and
+/// without input.
+pub async fn confine_job(api: &ApiState, caller: &Caller, app: &App, mode: AttachMode, job: NewJob) -> Result<NewJob> {
     if !is_worker(caller) {
         return Ok(job);
     }
     check_release(api, caller, app, &job.release_id).await?;
+    if mode != AttachMode::Detached || app.strategy != Strategy::Sirenia.as_str() {
+        return Err(forbidden("a worker may only try the release of a database"));
+    }
 
     let release = store::release::get(&mut *api.sql().await?, ReleaseUuid::parse(&job.release_id)?).await?;
     let Some(process) = release.processes.into_values().find(|process| process.args == job.args) else {

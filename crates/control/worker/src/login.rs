@@ -6,7 +6,7 @@ use flynn_controller_client::{Client, ClientError};
 use flynn_tasks::Backoff;
 use flynn_types::database::WorkerLogin;
 use flynn_types::error::with_causes;
-use sqlx::PgPool;
+use sqlx::{PgConnection, PgPool};
 use tracing::{info, warn};
 
 /// How often to look whether another login is needed.
@@ -38,11 +38,24 @@ pub(crate) async fn keep_current(controller: Client, pool: PgPool, mut login: Wo
         match fetch(&controller).await {
             Ok(fetched) if fetched == login => {}
             Ok(fetched) => {
+                let former = if login.is_shared { pool.acquire().await.ok() } else { None };
                 apply(&pool, &fetched);
+                if let Some(connection) = former {
+                    end_sessions(connection.detach()).await;
+                }
                 login = fetched;
             }
             Err(err) => warn!(err = with_causes(&err), "cannot renew the login for the database"),
         }
+    }
+}
+
+/// Ends this worker's sessions of the controller's user, as a failover would. The one that listens would otherwise last for months.
+async fn end_sessions(mut connection: PgConnection) {
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE usename = session_user AND client_addr = inet_client_addr() AND pid <> pg_backend_pid()";
+    if let Err(err) = sqlx::query(end).execute(&mut connection).await {
+        warn!(%err, "cannot end the sessions of the former login");
     }
 }
 

@@ -1,14 +1,15 @@
 //! The HTTP API.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{ConnectInfo, Path, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use flynn_http::SendFile;
-use flynn_identity::{Allow, Endpoints, Identities, Rule};
+use flynn_identity::{Allow, Endpoints, Identities, Right, Rule};
 use flynn_types::status::{Health, Status};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
@@ -28,6 +29,7 @@ const COPY_FROM: &str = "blobstore-copy-from";
 struct Shared {
     store: Arc<Store>,
     keys: Keys,
+    identities: Identities,
     version: String,
 }
 
@@ -45,7 +47,8 @@ pub fn rules() -> Vec<Rule> {
 
 pub(crate) fn router(store: Store, keys: Keys, version: String, identities: Identities) -> Router {
     let peers = volumes::peer_api::endpoints().into_routes(store.volumes(), identities.clone());
-    endpoints().into_routes(Shared { store: Arc::new(store), keys, version }, identities).merge(peers)
+    let shared = Shared { store: Arc::new(store), keys, identities: identities.clone(), version };
+    endpoints().into_routes(shared, identities).merge(peers)
 }
 
 /// Responds with the number of files that have their last copy on each host, once one host is gone.
@@ -76,7 +79,7 @@ async fn status(State(shared): State<Shared>) -> Response {
 async fn handle(State(shared): State<Shared>, request: Request) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let name = path::name_of(parts.uri.path())?;
-    if !shared.keys.allow(&parts.method, &name, &parts.headers) {
+    if !shared.keys.allow(&parts.method, &name, &parts.headers) && !may_delete_without_key(&shared, &parts).await {
         return Err(Error::Unauthorized);
     }
     let store = &shared.store;
@@ -96,6 +99,13 @@ async fn handle(State(shared): State<Shared>, request: Request) -> Result<Respon
         }
         _ => Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
     }
+}
+
+/// A caller who cannot be identified at the moment is refused too. Workers retry their deletions.
+async fn may_delete_without_key(shared: &Shared, parts: &Parts) -> bool {
+    let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+    let Some(ConnectInfo(peer)) = peer.filter(|_| parts.method == Method::DELETE) else { return false };
+    shared.identities.caller(peer.ip()).await.is_ok_and(|caller| caller.is_granted(Right::DeleteFiles))
 }
 
 async fn root(store: &Store, parts: &Parts) -> Result<Response, Error> {

@@ -7,7 +7,7 @@ use flynn_identity::{Allow, Rule};
 use flynn_types::secret::Secret;
 use http::{HeaderMap, Method};
 
-/// The requests for files, as [`Keys::allow`] decides them.
+/// The requests for files, as [`Keys::allow`] decides them. Workers also delete without a key.
 pub(crate) const RULES: [Rule; 7] = [
     Rule { method: Method::GET, path: "/{name}", allow: Allow::Anyone },
     Rule { method: Method::GET, path: "/", allow: Allow::KeyHolders },

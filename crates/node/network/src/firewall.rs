@@ -13,6 +13,7 @@ use crate::{Access, Config, Lease, access};
 /// Marks what a component sends through the tunnel to the APIs of a host, which must see its address. The postrouting hook
 /// cannot match MAC addresses.
 const COMPONENT_MARK: u32 = 0x11;
+const DNS_PORT: u16 = 53;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FirewallError {
@@ -39,7 +40,8 @@ pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
     );
     // Traffic between containers is not masqueraded, so services see their callers' addresses. TCP segments are clamped
     // to the overlay's MTU (maxseg), even if a peer's underlay has a larger one. This host routes between its own
-    // subnets; an ICMP redirect would let that traffic bypass connection tracking.
+    // subnets; an ICMP redirect would let that traffic bypass connection tracking. A router could listen on the daemon's ports,
+    // but may not respond there.
     format!(
         r#"add table ip {table}
 flush table ip {table}
@@ -53,6 +55,8 @@ table ip {table} {{
     chain output {{
         type filter hook output priority filter; policy accept;
         oifname "{bridge}" icmp type redirect drop
+        oifname "{bridge}" meta l4proto {{ tcp, udp }} th sport {DNS_PORT} meta skgid {ROUTER_GROUP} drop
+        tcp sport {{ {discovery_port}, {host_port} }} meta skgid {ROUTER_GROUP} drop
         tcp flags & (syn | ack) == syn meta skgid {ROUTER_GROUP} jump router
     }}
     chain postrouting {{

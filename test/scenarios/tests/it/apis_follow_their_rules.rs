@@ -81,6 +81,9 @@ fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe
     let mut probes = Vec::new();
     for (service, port, rules) in apis {
         let outcome = |rule: &Rule| match rule.allow {
+            Allow::KeyHolders if service == "blobstore" && rule.method == Method::DELETE => {
+                admitted_if(caller.is_granted(Right::DeleteFiles))
+            }
             // The blob store has keys of its own.
             Allow::KeyHolders => admitted_if(*has_key && service == "tarreceive"),
             allow => admitted_if(allow.admits(caller)),
@@ -172,22 +175,27 @@ fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String)
     assert!(wrong.is_empty(), "{identity:?}: {wrong:#?}");
 }
 
+/// Returns the path of a busybox that all hosts can run. An installed server has none of its own.
+pub(crate) fn busybox(platform: &Platform) -> String {
+    let copy = platform.cluster.dir().join("busybox");
+    if !copy.exists() {
+        std::fs::copy("/usr/bin/busybox", &copy).unwrap();
+    }
+    copy.display().to_string()
+}
+
 /// Runs a script in the network of a job that is up, with `DISCOVERD` as the job has it.
 pub(crate) fn run_as(platform: &Platform, app: &str, process_type: &str, script: &str) -> String {
     let jobs = platform.jobs(&App { id: app.into(), ..App::default() }).unwrap();
     let job = jobs.iter().find(|job| job.kind == process_type && job.state == Some(JobState::Up)).unwrap();
     let host = platform.cluster.host_named(&job.host_id).unwrap();
 
-    // An installed server keeps its state elsewhere than a plain test host, and has no busybox.
+    // An installed server keeps its state elsewhere than a plain test host.
     let namespace = host.output(["grep", "-om1", &format!("/[^ ]*{}/netns", job.id), "/proc/mounts"]).unwrap();
     let network = format!("--net={}", namespace.trim());
-    let busybox = platform.cluster.dir().join("busybox");
-    if !busybox.exists() {
-        std::fs::copy("/usr/bin/busybox", &busybox).unwrap();
-    }
 
     let script = format!("DISCOVERD=http://$(ip route | awk '/^default/ {{ print $3 }}'):1111\n{script}");
-    host.output(["nsenter", &network, busybox.to_str().unwrap(), "sh", "-c", &script]).unwrap()
+    host.output(["nsenter", &network, &busybox(platform), "sh", "-c", &script]).unwrap()
 }
 
 /// The registrations are incomplete, so an admitted one gets 400.

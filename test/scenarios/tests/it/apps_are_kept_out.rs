@@ -13,7 +13,8 @@ use crate::apps_are_isolated::{
     apps_reach_only_what_they_are_linked_to, isolating_lists_the_connections_that_would_fail, wait_until_tables,
 };
 use crate::components_are_confined::{
-    a_router_has_none_of_its_hosts_rights, a_worker_has_no_password_of_the_controller,
+    a_router_cannot_respond_from_the_port_of_dns, a_router_has_none_of_its_hosts_rights,
+    a_worker_has_no_password_of_the_controller,
 };
 use crate::keys_are_rotated::{the_certificate_is_replaced, the_key_is_replaced};
 
@@ -28,6 +29,7 @@ fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
     platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
 
     a_router_has_none_of_its_hosts_rights(&platform);
+    a_router_cannot_respond_from_the_port_of_dns(&platform);
     a_worker_has_no_password_of_the_controller(&platform, &user);
     apps_reach_only_what_they_are_linked_to(&platform, &user);
     // The APIs must hold without the firewall.

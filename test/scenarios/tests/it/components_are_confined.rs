@@ -1,11 +1,14 @@
 //! Neither a router nor a worker can get the cluster's key. Stories of `apps_are_kept_out`.
 
-use flynn_scenarios::{KEY, Platform, User};
-use flynn_types::controller::{App, JobState};
+use anyhow::ensure;
+use flynn_harness::wait_until;
+use flynn_scenarios::{CHANGE_TIMEOUT, KEY, Platform, User};
+use flynn_types::controller::{App, Job, JobState};
 use flynn_types::network::ROUTER_GROUP;
 use http::Method;
 use serde_json::Value;
 
+use crate::apis_follow_their_rules::busybox;
 use crate::apps_are_kept_out::addresses;
 
 /// `CAP_DAC_OVERRIDE`, `CAP_KILL` and `CAP_NET_BIND_SERVICE`.
@@ -30,7 +33,11 @@ fn fetch_as(platform: &Platform, group: u32, urls: &[String]) -> String {
     let script = urls.iter().map(fetch).collect::<String>() + "wait";
 
     let group = format!("--regid={group}");
-    platform.cluster.host(0).output(["setpriv", &group, "--clear-groups", "busybox", "sh", "-c", &script]).unwrap()
+    platform
+        .cluster
+        .host(0)
+        .output(["setpriv", &group, "--clear-groups", &busybox(platform), "sh", "-c", &script])
+        .unwrap()
 }
 
 pub(crate) fn a_router_has_none_of_its_hosts_rights(platform: &Platform) {
@@ -58,14 +65,51 @@ pub(crate) fn a_router_has_none_of_its_hosts_rights(platform: &Platform) {
     assert!(seen.contains(" reached ") && !seen.contains(KEY), "{seen}");
 }
 
+/// A router could listen beside the host's DNS server, and send the controller to a false database.
+pub(crate) fn a_router_cannot_respond_from_the_port_of_dns(platform: &Platform) {
+    let host = platform.cluster.host(0);
+    let address = host.ip();
+
+    let is_reached_as = |group: u32| {
+        // A scheduler runs on every host.
+        let jobs = platform.jobs(&App { id: "controller".into(), ..App::default() }).unwrap();
+        let is_here = |job: &&Job| job.host_id == host.id() && job.state == Some(JobState::Up);
+        let job = jobs.iter().filter(is_here).find(|job| job.kind == "scheduler").unwrap();
+
+        let script = format!(
+            "setpriv --regid={group} --clear-groups busybox httpd -f -p {address}:53 -h /proc & server=$!
+             until ss -Hltn src {address}:53 | grep -q .; do sleep 0.1; done
+             network=$(grep -om1 '/[^ ]*{}/netns' /proc/mounts)
+             nsenter --net=$network timeout 3 busybox nc {address} 53 -e true && echo reached
+             kill $server; wait $server; true",
+            job.id
+        );
+        host.output(["sh", "-c", &script]).unwrap().contains("reached")
+    };
+
+    assert!(is_reached_as(0));
+    assert!(!is_reached_as(ROUTER_GROUP));
+}
+
 pub(crate) fn a_worker_has_no_password_of_the_controller(platform: &Platform, user: &User<'_>) {
     let release = platform.call(Method::GET, "/apps/controller/release", Value::Null).unwrap();
     let password = release["env"]["PGPASSWORD"].as_str().unwrap();
 
     let process = process_of(platform, "controller", "worker");
-    assert!(process.contains("PGDATABASE=") && !process.contains(password) && !process.contains(KEY), "{process}");
+    assert!(process.contains("PGDATABASE="), "{process}");
+    for secret in [password, KEY, release["env"]["BLOBSTORE_KEY"].as_str().unwrap()] {
+        assert!(!process.contains(secret), "{process}");
+    }
 
+    wait_until_workers_use_their_role(user);
+}
+
+pub(crate) fn wait_until_workers_use_their_role(user: &User<'_>) {
     let query = "SELECT DISTINCT left(usename, 7) FROM pg_stat_activity WHERE application_name = 'worker'";
-    let users = user.flynn(["-a", "controller", "pg", "psql", "--", "-Atc", query]).unwrap();
-    assert_eq!(users.text().trim(), "worker-");
+    wait_until(CHANGE_TIMEOUT, "the workers use only their own role", || {
+        let users = user.flynn(["-a", "controller", "pg", "psql", "--", "-Atc", query])?.text();
+        ensure!(users.trim() == "worker-", "they use {users}");
+        Ok(())
+    })
+    .unwrap();
 }

@@ -9,6 +9,7 @@ use flynn_types::controller::App;
 use http::Method;
 use serde_json::Value;
 
+use crate::components_are_confined::{a_router_has_none_of_its_hosts_rights, wait_until_workers_use_their_role};
 use crate::servers_are_installed::{FIRST, SECOND};
 use crate::users_push_code::{Repository, assert_contains};
 
@@ -189,6 +190,8 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
         }
     })
     .unwrap();
+    wait_until_workers_use_their_role(&user);
+    a_router_has_none_of_its_hosts_rights(platform);
     deploy(&servers, &repository, "after");
     volumes_and_databases_are_adopted(&diary);
     engines_are_available_and_backed_up(&repository);

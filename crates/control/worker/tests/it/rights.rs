@@ -58,10 +58,14 @@ async fn a_worker_cannot_reach_the_clusters_key_through_the_api() {
         assert_eq!(status(&worker, method, path, &body).await, Some(expected), "{path}");
     }
 
-    // During a deployment, the worker may start the controller's releases, but still no command of its own.
+    // During a deployment, the worker may try a declared command, but only that of a database.
     let next = cluster.release(&controller, &["web"]).await;
     cluster.deploy(&controller, &next).await;
+    let declared = json!({ "release": release.id, "args": ["run", "web"] });
+    assert_eq!(status(&worker, Method::POST, "/apps/controller/jobs", &declared).await, Some(403));
+    cluster.sql("UPDATE apps SET strategy = 'sirenia'").await;
     assert_eq!(status(&worker, Method::POST, "/apps/controller/jobs", &print_key).await, Some(403));
+
     assert_eq!(status(&cluster.http, Method::POST, "/worker-login", &Value::Null).await, Some(403));
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn run(
     let mut mode = attach_mode(&request);
     let upgrade = (mode != AttachMode::Detached).then(|| hyper::upgrade::on(&mut request));
     let Input(new) = Input::<NewJob>::from_request(request, &()).await?;
-    let mut new = workers::confine_job(&api, &caller, &app, new).await?;
+    let mut new = workers::confine_job(&api, &caller, &app, mode, new).await?;
 
     let mut sql = api.sql().await?;
     if mode == AttachMode::Plain
