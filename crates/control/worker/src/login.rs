@@ -6,7 +6,8 @@ use flynn_controller_client::{Client, ClientError};
 use flynn_tasks::Backoff;
 use flynn_types::database::WorkerLogin;
 use flynn_types::error::with_causes;
-use sqlx::{PgConnection, PgPool};
+use sqlx::PgPool;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// How often to look whether another login is needed.
@@ -28,7 +29,15 @@ pub(crate) async fn wait(controller: &Client, pool: &PgPool) -> WorkerLogin {
 }
 
 /// Asks again while the login is the controller's own, and when the database refuses it.
-pub(crate) async fn keep_current(controller: Client, pool: PgPool, mut login: WorkerLogin) {
+///
+/// A worker that no longer needs the controller's login shuts down, and the scheduler starts another. That ends its sessions of the
+/// controller's user, and leaves no process that knows the password.
+pub(crate) async fn keep_current(
+    controller: Client,
+    pool: PgPool,
+    mut login: WorkerLogin,
+    shutdown: CancellationToken,
+) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if !login.is_shared && pool.acquire().await.is_ok() {
@@ -37,25 +46,16 @@ pub(crate) async fn keep_current(controller: Client, pool: PgPool, mut login: Wo
 
         match fetch(&controller).await {
             Ok(fetched) if fetched == login => {}
+            Ok(fetched) if login.is_shared && !fetched.is_shared => {
+                info!("restarting, because workers have a role of their own now");
+                return shutdown.cancel();
+            }
             Ok(fetched) => {
-                let former = if login.is_shared { pool.acquire().await.ok() } else { None };
                 apply(&pool, &fetched);
-                if let Some(connection) = former {
-                    end_sessions(connection.detach()).await;
-                }
                 login = fetched;
             }
             Err(err) => warn!(err = with_causes(&err), "cannot renew the login for the database"),
         }
-    }
-}
-
-/// Ends this worker's sessions of the controller's user, as a failover would. The one that listens would otherwise last for months.
-async fn end_sessions(mut connection: PgConnection) {
-    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-        WHERE usename = session_user AND client_addr = inet_client_addr() AND pid <> pg_backend_pid()";
-    if let Err(err) = sqlx::query(end).execute(&mut connection).await {
-        warn!(%err, "cannot end the sessions of the former login");
     }
 }
 

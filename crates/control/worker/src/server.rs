@@ -100,7 +100,7 @@ pub async fn serve(
         let mut renewal = None;
         if config.asks_for_login {
             let login = login::wait(&config.controller, &pool).await;
-            let renewing = login::keep_current(config.controller.clone(), pool.clone(), login);
+            let renewing = login::keep_current(config.controller.clone(), pool.clone(), login, shutdown.clone());
             renewal = Some(AbortOnDropHandle::new(tokio::spawn(renewing)));
         }
         wait_until_migrated(&pool).await.map(|()| renewal)

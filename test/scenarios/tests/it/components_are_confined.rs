@@ -106,10 +106,11 @@ pub(crate) fn a_worker_has_no_password_of_the_controller(platform: &Platform, us
 
 pub(crate) fn wait_until_workers_use_their_role(user: &User<'_>) {
     let query = "SELECT DISTINCT left(usename, 7) FROM pg_stat_activity WHERE application_name = 'worker'";
+    let log = || user.flynn(["-a", "controller", "log", "--grep", "login|role"]).map(|output| output.text());
     wait_until(CHANGE_TIMEOUT, "the workers use only their own role", || {
         let users = user.flynn(["-a", "controller", "pg", "psql", "--", "-Atc", query])?.text();
         ensure!(users.trim() == "worker-", "they use {users}");
         Ok(())
     })
-    .unwrap();
+    .unwrap_or_else(|err| panic!("{err}\n{:?}", log()));
 }
