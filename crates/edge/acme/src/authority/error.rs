@@ -55,6 +55,10 @@ impl OrderError {
         matches!(self, Self::Refused { .. }) && self.is("accountDoesNotExist")
     }
 
+    pub(crate) fn is_bad_nonce(&self) -> bool {
+        self.is("badNonce")
+    }
+
     /// Whether the order may still succeed and should be resumed.
     pub(crate) fn is_resumable(&self) -> bool {
         match self {

@@ -15,6 +15,10 @@ use crate::record::{CertificateRecord, IssuedCertificate};
 use crate::settings::Settings;
 use crate::store::Lease;
 
+/// An authority may reject any nonce, and the library gives up after three in a row. That is no reason for the long pause after a
+/// failure.
+const MAX_NONCE_RETRIES: usize = 3;
+
 /// State shared by all orders.
 pub(super) struct Orders {
     pub(super) settings: Settings,
@@ -64,7 +68,16 @@ impl Attempt {
         };
         self.orders.metrics.orders.inc();
         let transport = self.orders.transport.for_order();
-        let outcome = self.order(&transport, &mut managed, action).await;
+
+        let mut outcome = self.order(&transport, &mut managed, action.clone()).await;
+        for _ in 0..MAX_NONCE_RETRIES {
+            if !outcome.as_ref().is_err_and(OrderError::is_bad_nonce) {
+                break;
+            }
+            let next = managed.order.clone().map_or_else(|| action.clone(), Action::Resume);
+            outcome = self.order(&transport, &mut managed, next).await;
+        }
+
         let not_before = match outcome {
             Ok(issued) => self.record_success(managed, issued).await,
             Err(err) => self.record_failure(managed, &err, transport.retry_after()).await,

@@ -26,6 +26,16 @@ pub(crate) struct RequestLog {
     pub(crate) orders: Vec<Value>,
     /// Certificates whose renewal information was requested.
     pub(crate) renewal_checks: Vec<String>,
+    nonces_to_reject: usize,
+}
+
+impl RequestLog {
+    /// Counts a request, and returns whether its nonce is rejected.
+    fn reject_nonce(&mut self) -> bool {
+        let is_rejected = self.nonces_to_reject > 0;
+        self.nonces_to_reject = self.nonces_to_reject.saturating_sub(1);
+        is_rejected
+    }
 }
 
 impl Authority {
@@ -41,6 +51,11 @@ impl Authority {
             }
         });
         Self { address, seen }
+    }
+
+    /// Rejects the nonces of this many of the next orders.
+    pub(crate) fn reject_nonces(&self, count: usize) {
+        self.seen.lock().nonces_to_reject = count;
     }
 
     pub(crate) fn seen(&self) -> RequestLog {
@@ -87,6 +102,10 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
             }
             ("/nonce", _) => ("200 OK", String::new(), String::new()),
             ("/account", _) => ("201 Created", format!("Location: {}\r\n", url("account/1")), "{}".to_owned()),
+            ("/order", _) if seen.lock().reject_nonce() => {
+                let problem = json!({ "type": "urn:ietf:params:acme:error:badNonce" });
+                ("400 Bad Request", String::new(), problem.to_string())
+            }
             ("/order", _) => {
                 let payload = serde_json::from_slice::<Value>(&body).expect("JSON")["payload"].clone();
                 let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.as_str().expect("text")).expect("base64url");

@@ -29,8 +29,9 @@ async fn failure(store: &FileSystemStore, domain: &str) -> Failure {
 }
 
 #[tokio::test]
-async fn retry_after_is_respected() {
+async fn retry_after_is_respected_and_rejected_nonces_are_no_failure() {
     let authority = Authority::start(None).await;
+    authority.reject_nonces(7);
     let folder = tempfile::tempdir().expect("a folder");
     let store = Arc::new(FileSystemStore::open(folder.path().to_owned()).await.expect("the folder is ours"));
     let names = |names: &[&str]| Arc::new(names.iter().map(|name| Arc::from(*name)).collect::<BTreeSet<Arc<str>>>());
@@ -43,6 +44,7 @@ async fn retry_after_is_respected() {
         &Metrics::new("flynn_router"),
     );
     let first = failure(&store, "a.example.com").await;
+    assert_eq!(first.count, 1);
     let pause = (first.retry_at - first.last_error_at).num_seconds();
     assert_eq!(
         (pause, first.problem.as_deref()),
