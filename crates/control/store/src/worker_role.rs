@@ -11,7 +11,7 @@ pub async fn exists(sql: &mut PgConnection, role: &str) -> Result<bool> {
     Ok(query.bind(role).fetch_one(sql).await?)
 }
 
-/// Gives an existing role the rights that the workers of this version need.
+/// Grants an existing role the privileges that the workers of this version need.
 pub async fn grant(sql: &mut PgConnection, role: &str) -> Result<()> {
     let mut transaction = sql.begin().await?;
 

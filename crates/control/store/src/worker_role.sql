@@ -1,4 +1,4 @@
--- Gives the role in `flynn.worker` what workers need. The secrets in these tables are encrypted, and workers have no key.
+-- Grants the privileges of workers to the role in `flynn.worker`. The secrets in these tables are encrypted, and workers have no key.
 DO $$
 DECLARE
   worker name := current_setting('flynn.worker');
