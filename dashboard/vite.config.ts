@@ -13,6 +13,17 @@ export default defineConfig({
   build: {
     chunkSizeWarningLimit: 600,
     // One file for the first load compresses better than dozens of shared chunks.
-    rolldownOptions: { output: { codeSplitting: { groups: [{ name: "main", tags: ["$initial"] }] } } },
+    rolldownOptions: {
+      output: {
+        codeSplitting: {
+          groups: [
+            { name: "main", tags: ["$initial"] },
+            // The list of apps fetches these for an administrator. Each group also takes the modules that it imports.
+            { name: "forms", test: /src\/ui\/(Action|Table)\.tsx/ },
+            { name: "checklist", test: /src\/cluster\/setup\/Checklist\.tsx/ },
+          ],
+        },
+      },
+    },
   },
 });

@@ -4,6 +4,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 
 import { launch, newVisit } from "./chromium.ts";
+import { drain, removeHost, undoDrain } from "./maintenance.ts";
 import { accept, authorize, connectSso, disconnectSso, enableTotp, login, sso } from "./steps.ts";
 import type { Visit } from "./visit.ts";
 
@@ -15,7 +16,10 @@ const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER]
   sso URL LOGIN_NAME                      logs in at identity-provider and prints the login command
   connect-sso URL PASSWORD LOGIN_NAME     connects an account without a second factor to identity-provider
   disconnect-sso URL PASSWORD             disconnects that account again
-  authorize URL                           consents, then prints the code or follows the redirect`;
+  authorize URL                           consents, then prints the code or follows the redirect
+  drain HOST                              drains a host and prints the last progress text
+  undo-drain HOST                         lets that host take jobs again
+  remove-host HOST                        removes a drained or dead host, with its data, and prints the last progress text`;
 
 const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: string[]) => Promise<string> }> = {
   accept: { required: 3, run: accept },
@@ -25,6 +29,9 @@ const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: s
   "connect-sso": { required: 3, run: connectSso },
   "disconnect-sso": { required: 2, run: disconnectSso },
   authorize: { required: 1, run: authorize },
+  drain: { required: 1, run: drain },
+  "undo-drain": { required: 1, run: undoDrain },
+  "remove-host": { required: 1, run: removeHost },
 };
 
 const [name = "", ...values] = process.argv.slice(2);
@@ -40,7 +47,10 @@ mkdirSync(PROFILE, { recursive: true });
 const cookies = join(PROFILE, "cookies.json");
 
 const browser = await launch(DOMAIN, ADDRESS);
-const visit = await newVisit(browser, { storageState: existsSync(cookies) ? cookies : undefined });
+const visit = await newVisit(browser, {
+  baseURL: `https://dashboard.${DOMAIN}`,
+  storageState: existsSync(cookies) ? cookies : undefined,
+});
 
 try {
   const output = await step.run(visit, ...values);

@@ -282,7 +282,7 @@ async function backUp({ admin }: Story) {
   await admin.field("Path").fill("/data");
   await admin.submit();
 
-  await admin.follow("Cluster");
+  await admin.follow("Cluster", "Backups");
   await admin.button("Change schedule").click();
   await admin.field("Schedule").and(admin.page.getByRole("textbox")).fill("0 0 29 2 *");
   await admin.submit();

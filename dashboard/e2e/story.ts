@@ -1,4 +1,4 @@
-// The frame of the programs that take an administrator's link: first-hour, screenshots and measure.
+// The frame of the programs that take an administrator's link: first-hour, new-cluster, screenshots and measure.
 
 import { execFile } from "node:child_process";
 import { setTimeout as delay } from "node:timers/promises";
@@ -25,22 +25,33 @@ export interface Story {
   domain: string;
 }
 
+interface Options {
+  /** The domain whose names lead to the cluster. By default, the link has it. */
+  domain?: string;
+  /** Requests fail while the controller restarts, so errors in the console are no problem. */
+  restartsController?: boolean;
+}
+
 export function exitWithUsage(usage: string): never {
   console.error(`usage: ADDRESS=IP ${usage}`);
   process.exit(2);
 }
 
 /** Accepts the link in the first argument and runs the steps. After a failure, prints what each tab shows. */
-export async function runStory(usage: string, steps: ((story: Story) => Promise<void>)[]): Promise<void> {
+export async function runStory(
+  usage: string,
+  steps: ((story: Story) => Promise<void>)[],
+  options: Options = {},
+): Promise<void> {
   const link = process.argv[2];
   const { ADDRESS } = process.env;
   if (!link || !ADDRESS) exitWithUsage(usage);
 
   const { origin, hostname } = new URL(link);
-  const domain = hostname.replace(/^dashboard\./, "");
+  const domain = options.domain ?? hostname.replace(/^dashboard\./, "");
   const browser = await launch(domain, ADDRESS);
   const admin = await newVisit(browser, { baseURL: origin });
-  admin.forbidConsoleErrors();
+  if (!options.restartsController) admin.forbidConsoleErrors();
 
   try {
     await accept(admin, link, ADMIN, PASSWORD);

@@ -47,6 +47,10 @@ export class Visit {
     return this.page.getByRole("row").filter({ hasText: text });
   }
 
+  banner(title: string | RegExp): Locator {
+    return this.page.locator(".banner").filter({ has: this.page.locator("strong").filter({ hasText: title }) });
+  }
+
   /** Returns the text beside a copy button. */
   copyBlock(name: string): Locator {
     return this.page.getByRole("group", { name }).getByRole("code");

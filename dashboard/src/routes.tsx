@@ -58,12 +58,24 @@ const appRoute = page("apps/:app", "AppLayout", () => import("./app/AppLayout"),
   ]),
 ]);
 
+const clusterRoute = page("cluster", "RequireAdministrator", () => import("./cluster/ClusterLayout"), [
+  page("", "ClusterLayout", () => import("./cluster/ClusterLayout"), [
+    page("", "HostsPage", () => import("./cluster/hosts/HostsPage")),
+    page("databases", "DatabaseServersPage", () => import("./cluster/DatabaseServersPage")),
+    page("backups", "ClusterBackupsPage", () => import("./cluster/ClusterBackupsPage")),
+    page("domain", "DomainPage", () => import("./cluster/setup/DomainPage")),
+    page("updates", "UpdatesPage", () => import("./cluster/UpdatesPage")),
+    page("setup", "SetupPage", () => import("./cluster/setup/Checklist")),
+  ]),
+  page("hosts/:host", "HostPage", () => import("./cluster/hosts/HostPage")),
+]);
+
 const shellRoutes: RouteObject[] = [
   { index: true, Component: AppsPage },
   { path: "apps", element: <Navigate replace to="/" /> },
   appRoute,
   page("new", "NewAppPage", () => import("./apps/NewAppPage")),
-  page("cluster", "ClusterPage", () => import("./cluster/ClusterPage")),
+  clusterRoute,
   page("people", "PeoplePage", () => import("./people/PeoplePage")),
   page("teams", "TeamsPage", () => import("./people/TeamsPage")),
   page("teams/:team", "TeamPage", () => import("./people/TeamPage")),

@@ -31,3 +31,8 @@ export function moveObstacles(error: unknown): Obstacle[] {
     return { description, remedy: rest.join(": ") };
   });
 }
+
+/** Returns whether a destination was refused because its backups are encrypted with another key. */
+export function hasOtherBackupKey(error: unknown): boolean {
+  return phraseOf(error, 400).includes("the backups at this destination have another key");
+}

@@ -2,10 +2,11 @@ import { LayoutGrid, Plus, Rocket, SearchX } from "lucide-react";
 import { lazy, Suspense } from "react";
 import { Link } from "react-router";
 
-import { POLL_ONLY, useApi } from "../api/client";
+import { POLL_ONLY, POLL_SLOWLY, useApi } from "../api/client";
 import { hasRole, whyNotInTeam } from "../api/permissions";
 import { useUser } from "../api/session";
 import type { AppSummary } from "../api/types";
+import { useChecklistHidden } from "../cluster/setup/hidden";
 import { plural } from "../text/format";
 import { Button } from "../ui/Button";
 import { Check, Select } from "../ui/Choice";
@@ -18,12 +19,16 @@ import { AppRow } from "./AppRow";
 import { Problems } from "./Problems";
 import "./apps.css";
 
-// Its forms would not fit into the first load.
+// Their forms would not fit into the first load.
+const Greeting = lazy(async () => ({ default: (await import("../cluster/setup/Checklist")).Greeting }));
 const RecentlyDeleted = lazy(async () => ({ default: (await import("./RecentlyDeleted")).RecentlyDeleted }));
 
 export function AppsPage() {
   const apps = useApi("get", "/app-summaries", undefined, POLL_ONLY);
-  const reason = whyNotInTeam(useUser(), "developer");
+  const hasDeleted = useApi("get", "/deleted", undefined, POLL_SLOWLY).data?.some(({ kind }) => kind === "app");
+  const user = useUser();
+  const reason = whyNotInTeam(user, "developer");
+  const isChecklistHidden = useChecklistHidden();
 
   return (
     <>
@@ -42,10 +47,9 @@ export function AppsPage() {
         }
       />
       <Problems />
+      <Suspense>{user.is_admin && !isChecklistHidden && <Greeting />}</Suspense>
       <Loaded query={apps}>{(all) => <AppList all={all} />}</Loaded>
-      <Suspense>
-        <RecentlyDeleted />
-      </Suspense>
+      <Suspense>{hasDeleted && <RecentlyDeleted />}</Suspense>
     </>
   );
 }

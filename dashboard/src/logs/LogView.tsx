@@ -4,6 +4,7 @@ import { type ReactNode, useCallback, useLayoutEffect, useRef } from "react";
 
 import { plural } from "../text/format";
 import { Button } from "../ui/Button";
+import { downloadText } from "../ui/download";
 import { type JobNames, type Line, plainText, sourceOf } from "./lines";
 import { LogText } from "./LogText";
 import "./logs.css";
@@ -23,14 +24,6 @@ interface Props {
   isCompact?: boolean;
 }
 
-function download(name: string, text: string) {
-  const link = document.createElement("a");
-  link.download = `${name}.txt`;
-  link.href = URL.createObjectURL(new Blob([text], { type: "text/plain" }));
-  link.click();
-  URL.revokeObjectURL(link.href);
-}
-
 /** Shows a log of any length. It stays at the end as lines arrive, unless the person has scrolled up. */
 export function LogView({ label, fileName, lines, jobNames, status, empty, actions, highlight, isCompact }: Props) {
   return (
@@ -43,7 +36,7 @@ export function LogView({ label, fileName, lines, jobNames, status, empty, actio
           variant="quiet"
           icon={Download}
           aria-label="Download these lines"
-          onPress={() => download(fileName, plainText(lines, jobNames))}
+          onPress={() => downloadText(`${fileName}.txt`, plainText(lines, jobNames))}
         />
       </div>
       {lines.length === 0 ? (

@@ -8,6 +8,7 @@ import { useTeams } from "../api/useTeams";
 import { flynn, option } from "../text/command";
 import { splitList } from "../text/format";
 import { Action } from "../ui/Action";
+import type { Variant } from "../ui/Button";
 import { Check, SelectField } from "../ui/Choice";
 import { CopyBlock } from "../ui/CopyBlock";
 import { EmailField, Field, type FormValues } from "../ui/Form";
@@ -23,12 +24,12 @@ function addChannel(value: FormValues) {
   return bodyOf(api.POST("/notification-channels", { body }));
 }
 
-export function AddChannel() {
+export function AddChannel({ variant = "primary" }: { variant?: Variant }) {
   return (
     <Action
       label="Add channel"
       icon={Plus}
-      variant="primary"
+      variant={variant}
       title="Add a channel"
       description="Flynn sends one message when a problem begins, and one when it is over."
       submitLabel="Add channel"

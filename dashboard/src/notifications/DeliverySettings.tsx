@@ -15,7 +15,7 @@ export function DeliverySettings() {
     <Section
       title="Delivery"
       description="These settings hold for the channels of all teams."
-      actions={query.data && <Edit settings={query.data} />}
+      actions={query.data && <EditDelivery label="Edit" settings={query.data} />}
     >
       <Loaded query={query}>
         {(settings) => (
@@ -44,7 +44,7 @@ function command(value: FormValues): string {
   );
 }
 
-function Edit({ settings }: { settings: Schemas["NotificationSettings"] }) {
+export function EditDelivery({ label, settings }: { label: string; settings: Schemas["NotificationSettings"] }) {
   function save(value: FormValues) {
     const body = {
       smtp_url: value("smtp_url").trim(),
@@ -60,7 +60,7 @@ function Edit({ settings }: { settings: Schemas["NotificationSettings"] }) {
 
   return (
     <Action
-      label="Edit"
+      label={label}
       title="Delivery settings"
       description="Leave the mail server empty to turn e-mail off."
       submitLabel="Save"

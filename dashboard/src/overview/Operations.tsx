@@ -33,15 +33,21 @@ const STEP_TONES: Record<StepState, Tone> = {
   failed: "error",
 };
 
-function isActive({ state }: Operation): boolean {
+export function isActive({ state }: Operation): boolean {
   return state === "running" || state === "undoing";
+}
+
+/** Returns an app's operations, the newest first. Waits while the app is not known. */
+export function useOperations(app: { id: string } | undefined) {
+  return useApi("get", "/apps/{app}/operations", ofApp(app ?? { id: "" }), {
+    enabled: app !== undefined,
+    refetchInterval: ({ state }) => (state.data?.some(isActive) ? ACTIVE_POLL_INTERVAL_MS : POLL.refetchInterval),
+  });
 }
 
 /** The app's latest long operations, such as the move of a database. Shows nothing if there are none. */
 export function Operations({ kind }: { kind?: string }) {
-  const { data } = useApi("get", "/apps/{app}/operations", ofApp(useApp()), {
-    refetchInterval: ({ state }) => (state.data?.some(isActive) ? ACTIVE_POLL_INTERVAL_MS : POLL.refetchInterval),
-  });
+  const { data } = useOperations(useApp());
   const shown = (data ?? [])
     .filter((operation) => !kind || operation.kind === kind)
     .filter((operation, index) => index < SHOWN_OPERATIONS || isActive(operation));
@@ -58,7 +64,7 @@ export function Operations({ kind }: { kind?: string }) {
   );
 }
 
-function OperationRow({ operation }: { operation: Operation }) {
+export function OperationRow({ operation }: { operation: Operation }) {
   const { description, state, author, created_at, error, messages } = operation;
 
   return (

@@ -45,7 +45,7 @@ export function CertificateFields({ isNewDomain = false }: { isNewDomain?: boole
           label="Automatic"
           hint={
             isAcmeOff
-              ? "To turn this on, run flynn-host acme configure on a host."
+              ? "To turn this on, enable certificates under Cluster, in the tab Domain."
               : "Flynn orders and renews a certificate once the domain points here."
           }
         />

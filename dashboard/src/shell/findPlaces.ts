@@ -1,4 +1,4 @@
-import { APP_SETTINGS, APP_TABS, appPath, PEOPLE_PLACES, PLATFORM_PLACES } from "./places";
+import { APP_SETTINGS, APP_TABS, appPath, CLUSTER_TABS, PEOPLE_PLACES, PLATFORM_PLACES } from "./places";
 
 const MAX_RESULTS = 30;
 
@@ -25,6 +25,7 @@ export function findPlaces(search: string, apps: string[], teams: string[], curr
     { path: "/account", label: "Account", keywords: "password second factor" },
     ...apps.map((name) => ({ path: appPath({ name }), label: name, context: "App" })),
     ...teams.map((name) => ({ path: `/teams/${name}`, label: name, context: "Team" })),
+    ...(words.length > 0 ? CLUSTER_TABS.map((tab) => ({ ...tab, context: "Cluster" })) : []),
     ...(words.length > 0 ? apps.flatMap(pagesOf) : []),
   ];
 

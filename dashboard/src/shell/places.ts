@@ -16,6 +16,15 @@ export const PEOPLE_PLACES = [
   { path: "/audit", label: "Audit log", icon: ScrollText },
 ];
 
+export const CLUSTER_TABS = [
+  { path: "/cluster", label: "Hosts", keywords: "servers drain remove join" },
+  { path: "/cluster/databases", label: "Databases", keywords: "servers instances peers" },
+  { path: "/cluster/backups", label: "Backups", keywords: "destination schedule" },
+  { path: "/cluster/domain", label: "Domain", keywords: "certificates dns zones" },
+  { path: "/cluster/updates", label: "Updates", keywords: "version patch" },
+  { path: "/cluster/setup", label: "Setup", keywords: "checklist" },
+];
+
 export const APP_TABS = [
   { path: "", label: "Overview" },
   { path: "/releases", label: "Releases" },
@@ -39,6 +48,10 @@ export const APP_SETTINGS = [
 
 export function appPath(app: { name: string }, path = ""): string {
   return `/apps/${encodeURIComponent(app.name)}${path}`;
+}
+
+export function hostPath(id: string): string {
+  return `/cluster/hosts/${encodeURIComponent(id)}`;
 }
 
 export function buildPath(app: { name: string }, id: string): string {

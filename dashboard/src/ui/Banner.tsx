@@ -1,10 +1,12 @@
-import { Info, TriangleAlert } from "lucide-react";
+import { CircleCheck, Info, TriangleAlert } from "lucide-react";
 import type { ReactNode } from "react";
 
 import { capitalize } from "../text/format";
 
+const ICONS = { busy: Info, success: CircleCheck, warning: TriangleAlert, error: TriangleAlert };
+
 interface Props {
-  tone: "busy" | "warning" | "error";
+  tone: keyof typeof ICONS;
   title: string;
   actions?: ReactNode;
   children?: ReactNode;
@@ -12,9 +14,10 @@ interface Props {
 
 /** Describes a state that deserves attention, and offers the next step. */
 export function Banner({ tone, title, actions, children }: Props) {
+  const Icon = ICONS[tone];
   return (
     <div className={`banner ${tone}`} role="status">
-      {tone === "busy" ? <Info /> : <TriangleAlert />}
+      <Icon />
       <div className="banner-text">
         <strong>{title}</strong>
         {children && <div>{children}</div>}

@@ -10,6 +10,6 @@ export function Notice({ tone, children }: { tone: keyof typeof ROLES; children:
   );
 }
 
-export function ErrorNotice({ error }: { error: Error | null }) {
+export function ErrorNotice({ error }: { error: { message: string } | null }) {
   return error && <Notice tone="error">{error.message}</Notice>;
 }

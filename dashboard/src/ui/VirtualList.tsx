@@ -14,7 +14,15 @@ interface Props<Item> {
 export function VirtualList<Item>({ label, items, itemKey, itemHeight, children }: Props<Item>) {
   const list = useRef<HTMLUListElement>(null);
   const [top, setTop] = useState(0);
-  useLayoutEffect(() => setTop((list.current?.getBoundingClientRect().top ?? 0) + scrollY), [items]);
+  useLayoutEffect(() => {
+    const measure = () => setTop((list.current?.getBoundingClientRect().top ?? 0) + scrollY);
+    measure();
+
+    // Content above the list, such as the checklist of a new cluster, can appear later.
+    const observer = new ResizeObserver(measure);
+    observer.observe(document.body);
+    return () => observer.disconnect();
+  }, [items]);
 
   const virtualizer = useWindowVirtualizer({
     count: items.length,

@@ -5,12 +5,12 @@ import { capitalize, formatBytes } from "../text/format";
 import { Action } from "../ui/Action";
 import { Status } from "../ui/Badge";
 import { Banner } from "../ui/Banner";
-import { CopyBlock } from "../ui/CopyBlock";
 import { Field, type FormValues } from "../ui/Form";
 import { Section } from "../ui/Page";
 import { Loaded } from "../ui/States";
 import { Detailed, Facts, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
+import { SetDestination } from "./setup/BackupDestination";
 
 const TONES = {
   waiting: "busy",
@@ -23,7 +23,7 @@ const TONES = {
 } as const;
 const PERIODS = ["daily", "weekly", "monthly"] as const;
 
-export function Backups() {
+export function ClusterBackupsPage() {
   const query = useApi("get", "/backups", undefined, POLL);
 
   return (
@@ -33,6 +33,7 @@ export function Backups() {
       actions={
         query.data && (
           <>
+            <SetDestination settings={query.data.settings} />
             <ChangeSchedule settings={query.data.settings} />
             <BackUpNow />
           </>
@@ -48,15 +49,10 @@ function Overview({ settings, backups, next_at }: Schemas["BackupOverview"]) {
   return (
     <>
       {!settings.destination && (
-        <>
-          <Banner tone="warning" title="Backups stay on the hosts">
-            They protect against mistakes, but not against losing the servers. Set a destination from your computer:
-          </Banner>
-          <CopyBlock
-            label="Command that sets a destination"
-            text="flynn backup configure --destination s3://BUCKET/FOLDER --key-file backup-key.txt"
-          />
-        </>
+        <Banner tone="warning" title="Backups stay on the hosts">
+          They protect against mistakes, but not against losing the servers. Choose “Set destination” to send them to a
+          bucket.
+        </Banner>
       )}
       <Facts
         facts={{
