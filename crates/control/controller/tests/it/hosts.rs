@@ -341,3 +341,32 @@ async fn unread_input_does_not_reset_the_connection() {
 
     assert_eq!(frame(&mut stream, &mut buffer).await, None);
 }
+
+#[tokio::test]
+async fn a_team_with_many_services_leaves_a_quarter_of_the_list_to_the_others() {
+    let cluster = Cluster::start().await;
+    let controller = cluster.controller().await;
+    let release_with = async |team: &str, name: String, services: usize| {
+        controller.put(&format!("/teams/{team}"), &Value::Null).await;
+        let app: Value = controller.post(&format!("/apps?team={team}"), &json!({ "name": name })).await.json();
+        let service = |number| json!({ "ports": [{ "service": { "name": format!("{name}-{number:063}") } }] });
+        let processes: serde_json::Map<_, _> = (0..services).map(|it| (format!("type{it}"), service(it))).collect();
+        controller.post("/releases", &json!({ "app_id": app["id"], "processes": processes })).await
+    };
+
+    // Each of these apps takes a tenth of the list.
+    let mut published = cluster.client.document::<Option<flynn_types::discoverd::ControllerMeta>>("controller").watch();
+    let mut apps = 0;
+    loop {
+        let response = release_with("greedy", format!("a{apps:062}"), 200).await;
+        if response.status != StatusCode::OK {
+            response.says(400, "as many as it can protect");
+            break;
+        }
+        apps += 1;
+        while published.next().await.unwrap().value.is_none_or(|meta| meta.service_owners.len() < apps * 200) {}
+    }
+
+    assert_eq!(apps, 7);
+    release_with("modest", "b".repeat(63), 199).await.says(200, "");
+}

@@ -3,6 +3,7 @@
 use flynn_controller::Mode;
 use flynn_test_controller::{Caller, Company, Controller, PASSWORD, RESOURCE, id_of};
 use flynn_types::access::{Invitation, Token};
+use flynn_types::rotation::RESOURCE_ROTATION;
 use serde_json::{Value, json};
 
 fn reset_of(name: &str) -> Value {
@@ -154,4 +155,26 @@ async fn a_teams_token_outlasts_its_creator_and_stays_within_the_team() {
     lead.get("/tokens").await.says(200, "team web");
     lead.delete(&path).await.empty();
     token.get("/apps").await.says(401, "");
+}
+
+#[tokio::test]
+async fn nobody_deletes_an_app_or_its_database_in_the_middle_of_a_rotation() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    // The lease stands for another controller that is at work. It has passed the point from which other changes are allowed again.
+    let rotation = format!(
+        "WITH new AS (
+           INSERT INTO operations (operation_id, app_id, kind, description, author, steps, data, is_irreversible, leased_until)
+           VALUES (gen_random_uuid(), '{}', '{RESOURCE_ROTATION}', 'Rotate', '', '[]', '{{}}', true, now() + '1 hour') RETURNING *)
+         INSERT INTO operation_locks SELECT '{RESOURCE}', operation_id FROM new",
+        company.shop.id
+    );
+    company.execute(&rotation).await;
+
+    for path in ["/apps/shop".to_owned(), format!("/providers/db/resources/{RESOURCE}")] {
+        admin.delete(&path).await.says(409, "(Rotate) is running");
+    }
+
+    company.execute("DELETE FROM operations").await;
+    admin.delete("/apps/shop").await.empty();
 }

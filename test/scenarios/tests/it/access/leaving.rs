@@ -60,6 +60,9 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
     assert_eq!(ask_job(platform, &hideout.id, "/held", &BTreeSet::new()), BTreeSet::new());
     assert_eq!(ask_job(platform, &hideout.id, "/probe", &postgres), BTreeSet::new());
     shop.check_only_new_passwords_work();
+    if providers.contains(&"redis") {
+        shop.a_job_does_not_outlast_the_password_of_its_redis();
+    }
 
     for going_back in [
         &format!("flynn release rollback -y {}", release.id),
@@ -125,6 +128,18 @@ impl Shop<'_> {
             assert_contains(&self.operator.refused(&line), &["permission denied"]);
         }
         self.run("flynn pg psql -- -c 'CREATE TABLE report (); CREATE TEMP TABLE draft (); SELECT lo_create(0)'");
+    }
+
+    /// Its connection would stay open, because a Redis does not know which password a connection has used.
+    fn a_job_does_not_outlast_the_password_of_its_redis(&self) {
+        let job = self.run("flynn run --detached sleep 600");
+        let job = job.trim();
+        crate::databases::wait_for_output(self.operator, &format!("flynn -a shop ps | grep -c '{job}.* up '"), "1");
+
+        let output = self.run("flynn resource rotate --immediate -y redis");
+
+        assert_contains(&output, &["had an earlier password, and were stopped", job]);
+        crate::databases::wait_for_output(self.operator, &format!("flynn -a shop ps | grep -c {job} || true"), "0");
     }
 
     /// Opens the database to the user of another app, and returns the address with which that user gets in.

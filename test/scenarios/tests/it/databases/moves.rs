@@ -65,12 +65,24 @@ fn a_move_waits_for_a_dump_which_fails_if_it_is_killed(shell: &Repository<'_>, a
     assert_eq!(shell.run("cat ../fish.dump"), "earlier\n");
 }
 
+fn a_move_is_refused_while_a_collected_variable_leads_to_the_old_database(shell: &Repository<'_>, app: &str) {
+    shell.run(&format!("flynn -a {app} env set --no-restart REPORTS_URL=\"$(flynn -a {app} env get DATABASE_URL)\""));
+
+    assert_contains(
+        &shell.refused(&format!("flynn -a {app} resource move postgres")),
+        &["REPORTS_URL", "flynn env discard"],
+    );
+
+    shell.run(&format!("flynn -a {app} env discard"));
+}
+
 pub(super) fn a_move_is_undone_or_finished_without_its_client_and_its_controller(
     platform: &Platform,
     shell: &Repository<'_>,
     app: &str,
 ) {
     let (old_url, old_resources) = (database_url(shell, app), shell.run(&format!("flynn -a {app} resource")));
+    a_move_is_refused_while_a_collected_variable_leads_to_the_old_database(shell, app);
     lock_table(shell, app);
     a_move_waits_for_a_dump_which_fails_if_it_is_killed(shell, app);
 
