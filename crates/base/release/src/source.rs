@@ -74,7 +74,13 @@ impl Source {
     /// Fails with `NotFound` if there is no such file.
     pub(crate) async fn open(&self, name: &str, offset: u64) -> io::Result<Body> {
         match &self.0 {
-            Location::Web(client) => open_url(client, name, offset).await,
+            Location::Web(client) => match (open_url(client, name, offset).await, name.strip_prefix("targets/")) {
+                // The files of a release on GitHub are all in one folder.
+                (Err(err), Some(flat_name)) if err.kind() == io::ErrorKind::NotFound => {
+                    open_url(client, flat_name, offset).await
+                }
+                (opened, _) => opened,
+            },
             Location::Directory(dir) => open_range(&dir.join(name), (0, u64::MAX), offset).await,
             Location::Bundle(path, index) => {
                 open_range(path, *index.get(Path::new(name)).ok_or(io::ErrorKind::NotFound)?, offset).await

@@ -117,3 +117,13 @@ async fn a_bundle_works_unless_it_is_cut_off_or_compressed() {
         assert!(err.contains(reason), "{err}");
     }
 }
+
+#[tokio::test]
+async fn a_release_is_downloaded_from_a_server_that_has_no_folders() {
+    let fixture = Fixture::new("plain");
+    let target = target_file(&fixture, "after");
+    fs::rename(&target, fixture.path("after").join(target.file_name().unwrap())).unwrap();
+    let (server, _) = unreliable_server(fixture.path("after")).await;
+
+    assert_eq!(fixture.download(server, &[]).await, Ok(()));
+}
