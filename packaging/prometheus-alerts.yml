@@ -38,10 +38,15 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The certificate of {{ $labels.domain }} ends within a week"}
       - alert: FlynnBackupOld
-        expr: time() - flynn_last_backup_timestamp_seconds > 2 * 86400
+        expr: time() - (flynn_last_backup_timestamp_seconds > 0) > 2 * 86400
         for: 2h
         labels: {severity: warning}
         annotations: {summary: "There is no backup from the last two days"}
+      - alert: FlynnBackupMissing
+        expr: flynn_last_backup_timestamp_seconds == 0
+        for: 2d
+        labels: {severity: warning}
+        annotations: {summary: "The cluster has never made a backup"}
       - alert: FlynnBackupCopyFailed
         expr: flynn_failed_backup_copies > 0
         for: 2h

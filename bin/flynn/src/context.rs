@@ -1,6 +1,7 @@
 //! The context of a command: its cluster, its app, and API clients.
 
 use std::cell::OnceCell;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -190,9 +191,10 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Clien
 
 /// Returns a client for one of the cluster's URLs. They share one certificate and accept the same key or token.
 async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Client, Failure> {
-    let http = match trusted_pin(cluster)? {
-        Some(pin) => flynn_http_client::Client::with_pin(url, pin),
-        None => flynn_http_client::Client::new(url),
+    let http = match (address(cluster)?, trusted_pin(cluster)?) {
+        (Some(address), pin) => flynn_http_client::Client::at_address(url, address, pin),
+        (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin),
+        (None, None) => flynn_http_client::Client::new(url),
     };
     let token = token(cluster).await?;
     USES_TOKEN.store(token.is_some(), Ordering::Relaxed);
@@ -204,6 +206,13 @@ async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Clien
     let timeouts = Timeouts::from_env()?;
     let http = http.with_connect_retry_timeout(timeouts.connect).with_retry_timeout(timeouts.retry);
     Ok(http.with_timeout(timeouts.response))
+}
+
+/// Returns the address that takes the place of DNS for this cluster.
+pub(crate) fn address(cluster: &Cluster) -> Result<Option<IpAddr>, Failure> {
+    let text = Some(&cluster.address).filter(|text| !text.is_empty());
+    let parsed = text.map(|text| text.parse()).transpose();
+    parsed.map_err(|_| Failure::new(format!("the cluster's address must be an IP address, not {:?}", cluster.address)))
 }
 
 fn pin(text: &str) -> Result<Option<[u8; 32]>, Failure> {

@@ -92,7 +92,7 @@ impl From<ClientError> for Failure {
                 }
             }
             ClientError::Connect { reason, .. } if reason.starts_with("pinned: ") => Self::new(reason).hint(
-                "the cluster has another certificate than the one you trusted; if that is right, run `flynn cluster update-pin`",
+                "the cluster has another certificate than the one you trusted; if that is right, run `flynn cluster update-pin`, with `--clear` if it now has automatic certificates",
             ),
             ClientError::Connect { ref reason, .. } if reason.contains("certificate") => Self::new(error.to_string()).hint(
                 "the cluster's certificate is not trusted: `flynn-host cli-add-command` on one of its hosts prints the line with its pin",

@@ -1,6 +1,7 @@
 import { sentence } from "../text/format";
 
-const REQUEST_TIMEOUT_MS = 60_000;
+/** The slowest request starts a drain, for which the controller waits up to 80 seconds. */
+const REQUEST_TIMEOUT_MS = 90_000;
 
 /** A failed request. The message is a whole sentence, and the status is 0 if there was no response. */
 export class ApiError extends Error {

@@ -1,21 +1,26 @@
 //! A real ACME server for tests: Let's Encrypt's Pebble and its DNS server, from the Debian package `pebble`
 //! (script/setup installs it). Both listen on loopback; every name resolves to 127.0.0.1.
+//! [`NameServer`] has a zone for challenges by DNS.
 
 #![forbid(unsafe_code)]
 
+mod name_server;
+mod process;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
-use std::net::UdpSocket;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-/// How long the programs may take to start.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+pub use name_server::{NameServer, TSIG_SECRET, ZONE};
+pub use process::Program;
+use process::{START_TIMEOUT, free_port};
 
 /// Sets of ports that are tried.
 const MAX_START_ATTEMPTS: usize = 5;
@@ -33,13 +38,15 @@ pub struct Options {
     pub bad_nonces: u8,
     /// Requires external account binding with this key id and HMAC key (base64url).
     pub external_account: Option<(String, String)>,
+    /// Asks this server instead of its own, in which every name resolves.
+    pub name_server: Option<SocketAddr>,
 }
 
 impl Options {
     /// Options for a server that validates at these ports and issues certificates for 90 days.
     pub fn new(http_port: u16, https_port: u16) -> Self {
         let validity = Duration::from_secs(90 * 24 * 3600);
-        Self { http_port, https_port, validity, bad_nonces: 5, external_account: None }
+        Self { http_port, https_port, validity, bad_nonces: 5, external_account: None, name_server: None }
     }
 }
 
@@ -52,22 +59,6 @@ pub struct Pebble {
     dns: Option<Program>,
     server: Option<Program>,
     log: Arc<Mutex<Vec<String>>>,
-}
-
-/// A program that is killed when the test ends.
-struct Program(Child);
-
-impl Program {
-    fn is_running(&mut self) -> bool {
-        self.0.try_wait().is_ok_and(|status| status.is_none())
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 impl Pebble {
@@ -128,7 +119,8 @@ impl Pebble {
         }});
         std::fs::write(file("config.json"), config.to_string()).expect("the folder is ours");
         let mut command = Command::new("pebble");
-        command.arg("-config").arg(file("config.json")).args(["-dnsserver", &format!("127.0.0.1:{dns}")]);
+        let name_server = self.options.name_server.unwrap_or(([127, 0, 0, 1], dns).into());
+        command.arg("-config").arg(file("config.json")).args(["-dnsserver", &name_server.to_string()]);
         command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", self.options.bad_nonces.to_string());
         // Tests rely on every order being validated again.
         command.env("PEBBLE_AUTHZREUSE", "0");
@@ -224,15 +216,5 @@ fn make_certificate(dir: &Path) {
         [("root.pem", issuer.pem()), ("server.pem", certificate.pem()), ("server.key", key.serialize_pem())]
     {
         std::fs::write(dir.join(name), text).expect("the folder is ours");
-    }
-}
-
-/// Returns a port that is free for both TCP and UDP.
-fn free_port() -> u16 {
-    loop {
-        let port = flynn_test_support::port::reserve();
-        if UdpSocket::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
     }
 }

@@ -10,7 +10,7 @@ const LAYERS: [&[&str]; 9] = [
     &["background", "operations", "store"],
     &["core"],
     &["endpoints"],
-    &["builds", "instances", "monitoring", "notifications"],
+    &["builds", "dns-zones", "instances", "monitoring", "notifications"],
     &["backups", "people"],
     &["moves"],
     &["controller"],

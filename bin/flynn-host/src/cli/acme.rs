@@ -168,7 +168,9 @@ async fn system_routes(controller: &Client, enabled: bool) -> Outcome {
 /// Updates one route. Returns the outcome, and the reason if it was skipped or failed.
 async fn switch_route(controller: &Client, app: &str, route: &Route, enabled: bool) -> (&'static str, String) {
     let skip = if route.domain.starts_with('*') {
-        Some("authorities demand a DNS challenge for wildcards")
+        Some("a wildcard needs the keys of its DNS zone, and flynn route update --auto-tls")
+    } else if route.domain.parse::<std::net::IpAddr>().is_ok() {
+        Some("an address keeps the cluster's own certificate")
     } else if route.path != "/" {
         Some("the route of the whole domain has the certificate")
     } else if enabled != route.managed_certificate_domain.is_empty() {

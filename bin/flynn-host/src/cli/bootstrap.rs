@@ -1,5 +1,6 @@
 //! `flynn-host bootstrap`.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -60,6 +61,12 @@ pub(super) struct Bootstrap {
     /// Get certificates from Let's Encrypt for the platform and all apps; accepts its terms of service
     #[arg(long, value_name = "ADDRESS", conflicts_with = "from_backup", value_parser = parse_email)]
     email: Option<String>,
+    /// Without CLUSTER_DOMAIN: the address at which people reach the cluster, such as the public one behind NAT [default: the first host's]
+    #[arg(long, value_name = "IP")]
+    address: Option<Ipv4Addr>,
+    /// Without CLUSTER_DOMAIN: the DNS service that resolves the apps' names to that address [default: sslip.io]
+    #[arg(long, value_name = "DOMAIN", value_parser = parse_service)]
+    wildcard_dns: Option<String>,
     /// Print the generated secrets
     #[arg(long)]
     show_secrets: bool,
@@ -81,6 +88,11 @@ fn parse_time(text: &str) -> Result<RestoreTime, String> {
 fn parse_email(text: &str) -> Result<String, &'static str> {
     let has_parts = text.split_once('@').is_some_and(|(name, domain)| !name.is_empty() && domain.contains('.'));
     if has_parts && !text.contains([' ', ',']) { Ok(text.to_owned()) } else { Err("it must look like you@example.com") }
+}
+
+fn parse_service(text: &str) -> Result<String, String> {
+    let domain = text.parse::<flynn_acme::Domain>().ok().filter(|domain| !domain.is_wildcard());
+    domain.map(String::from).ok_or_else(|| "it must look like nip.io".to_owned())
 }
 
 impl Bootstrap {
@@ -116,8 +128,13 @@ impl Bootstrap {
             bucket,
             show_secrets: self.show_secrets,
         };
-        // The manifest reads the address as a variable. Only the option accepts the terms, so the real one is ignored.
-        let var = move |name: &str| if name == "ACME_EMAIL" { self.email.clone() } else { var(name) };
+        // The manifest reads these options as variables. Only --email accepts the terms, so the real variables are ignored.
+        let var = move |name: &str| match name {
+            "ACME_EMAIL" => self.email.clone(),
+            "CLUSTER_ADDRESS" => self.address.map(|address| address.to_string()),
+            "WILDCARD_DNS" => self.wildcard_dns.clone(),
+            _ => var(name),
+        };
         flynn_bootstrap::bootstrap(manifest, options, Report::new(format, out), var).await?;
         Ok(ExitCode::SUCCESS)
     }

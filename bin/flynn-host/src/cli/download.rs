@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use flynn_release::manifest::DEFAULT_CHANNEL;
-use flynn_release::{InvalidVersion, Repository, Source, Stamp, Trust, Version};
+use flynn_release::{InvalidVersion, Repository, Source, Trust, Version};
 use flynn_update::{Progress, Store};
 
 use super::cluster::connect;
@@ -98,14 +97,13 @@ impl ReleaseOptions {
         };
         let version = match requested.or(bundled) {
             Some(version) => version,
-            None => repository.channel(store.setting("channel.txt")?.as_deref().unwrap_or(DEFAULT_CHANNEL)).await?,
+            None => repository.channel(&store.channel()?).await?,
         };
         Ok((repository, version))
     }
 
     fn repository(&self, store: &Store) -> anyhow::Result<String> {
-        let named = self.repository.clone().or(store.setting("repository.txt")?);
-        let location = named.or_else(|| Stamp::own()?.url.clone());
+        let location = self.repository.clone().or(store.repository()?);
         location.context("this program knows no repository: name one with --repository, or a bundle with --tarball")
     }
 }

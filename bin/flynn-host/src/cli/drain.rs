@@ -33,12 +33,12 @@ impl Drain {
             return Ok(ExitCode::SUCCESS);
         }
         let lifecycle = Lifecycle::new(cluster.clone());
-        let begun = lifecycle.begin_drain(id, "flynn-host drain").await;
-        if let Some(handover) = begun.with_context(|| format!("the drain of {id} was not started"))? {
+        let started = lifecycle.start_drain(id, "flynn-host drain").await;
+        let (handover, index) = started.with_context(|| format!("the drain of {id} was not started"))?;
+        if let Some(handover) = handover {
             print(&format!("{handover}\n"));
         }
-        // The result of an earlier drain must not count.
-        let index = lifecycle.change_roster(|roster| drop(roster.drains.remove(id))).await?.unwrap_or_default();
+
         let mut revisions = lifecycle.document().watch();
         let mut shown = String::new();
         loop {

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::Args;
-use flynn_cluster_client::Cluster;
 use flynn_lifecycle::Lifecycle;
 use flynn_lifecycle::{Outcome as PatchOutcome, Progress};
 
-use super::cluster::{all_hosts, confirm, connect, named_host};
+use super::cluster::{all_hosts, confirm, connect};
 use super::{Outcome, print};
 
 #[derive(Args)]
@@ -31,46 +30,21 @@ impl Patch {
     pub(super) async fn run(self) -> Outcome {
         let cluster = connect()?;
         let lifecycle = Lifecycle::new(cluster.clone());
-        let is_running = lifecycle.roster().await?.running_patch().is_some();
         if self.cancel {
-            ensure!(is_running, "no patch is running");
-            let progress = Progress { text: "the patch was cancelled".to_owned(), outcome: PatchOutcome::Failed };
-            lifecycle
-                .change_roster(|roster| roster.patch.iter_mut().for_each(|patch| patch.progress = progress.clone()))
-                .await?;
+            lifecycle.cancel_patch().await?;
             print("The patch is cancelled. flynn-host status shows whether a host still drains.\n");
             return Ok(ExitCode::SUCCESS);
         }
+
         let mut index = None;
-        if !is_running {
-            let patch = flynn_lifecycle::Patch::of(self.choose_hosts(&cluster).await?, self.reboot);
-            let start = |roster: &mut flynn_lifecycle::Roster| {
-                if roster.running_patch().is_none() {
-                    roster.patch = Some(patch.clone());
-                }
-            };
-            index = lifecycle.change_roster(start).await?;
+        if lifecycle.roster().await?.running_patch().is_none() {
+            let hosts = lifecycle.hosts_to_patch(&self.hosts).await?;
+            if all_hosts(&cluster).await?.len() == 1 && !self.yes {
+                confirm("This is the only host, so all apps pause if it reboots. Go on?")?;
+            }
+            index = lifecycle.start_patch(hosts, self.reboot).await?;
         }
         follow(&lifecycle, index.unwrap_or_default()).await
-    }
-
-    async fn choose_hosts(&self, cluster: &Cluster) -> anyhow::Result<Vec<String>> {
-        ensure!(cluster.running_update().await?.is_none(), "an update is running: see flynn-host update");
-        let all = all_hosts(cluster).await?;
-        if let Some(host) = all.iter().find(|host| host.is_draining()) {
-            bail!("{0} drains: remove it, or type flynn-host drain --undo {0}", host.id);
-        }
-        for id in &self.hosts {
-            named_host(cluster, id).await?;
-        }
-        if all.len() == 1 && !self.yes {
-            confirm("This is the only host, so all apps pause if it reboots. Go on?")?;
-        }
-        Ok(all
-            .into_iter()
-            .map(|host| host.id.to_string())
-            .filter(|id| self.hosts.is_empty() || self.hosts.contains(id))
-            .collect())
     }
 }
 

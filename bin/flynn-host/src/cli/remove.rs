@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use clap::Args;
-use flynn_lifecycle::Lifecycle;
-use flynn_lifecycle::Removal;
+use flynn_lifecycle::{Lifecycle, LifecycleError, check_removal};
+use flynn_types::maintenance::NewRemoval;
 use flynn_types::roster::Absence;
 
 use super::cluster::{confirm, connect};
@@ -29,38 +29,21 @@ pub(super) struct Remove {
 }
 
 impl Remove {
-    fn check(&self, removal: &Removal) -> anyhow::Result<()> {
-        let id = &self.host;
-        ensure!(removal.remaining_hosts > 0, "{id} is the last host");
-        if let Some(shortage) = &removal.shortage {
-            bail!("{id} cannot be removed, because {shortage}");
-        }
-        if let Some(obstacle) = &removal.obstacle {
-            bail!("{id} is running, and cannot be removed yet ({obstacle}): type flynn-host drain {id}");
-        }
-        ensure!(removal.is_running || self.force, "{id} is down: start and drain it, or add --force");
-        Ok(())
-    }
-
     pub(super) async fn run(self) -> Outcome {
         let id = &self.host;
         let cluster = connect()?;
         let lifecycle = Lifecycle::new(cluster.clone());
         let is_registered = async || anyhow::Ok(cluster.hosts().await?.iter().any(|host| host.id.as_str() == id));
-        let absences = lifecycle.roster().await?.absences;
-        ensure!(
-            absences.absent.contains_key(id) || is_registered().await?,
-            "unknown host {id:?}: see flynn-host status"
-        );
-        let removal = lifecycle
-            .removal(id)
-            .await
-            .context("nothing was changed, because the cluster does not respond; see flynn-host status")?;
-        if !absences.is_removed(id) {
-            self.check(&removal)?;
-            let files = lifecycle.single_copies(id).await.context("ask the blob store")?.remove(id);
-            let files = files.map(|count| format!("{count} files of the blob store, unless its disk comes back"));
-            let losses: String = removal.losses.iter().chain(&files).map(|loss| format!("  {loss}\n")).collect();
+        let removal = match lifecycle.preview_removal(id).await {
+            Err(LifecycleError::Refused(reason)) => bail!(reason),
+            preview => {
+                preview.context("nothing was changed, because the cluster does not respond; see flynn-host status")?
+            }
+        };
+
+        if !lifecycle.roster().await?.absences.is_removed(id) {
+            check_removal(id, &removal, self.force)?;
+            let losses: String = removal.losses.iter().map(|loss| format!("  {loss}\n")).collect();
             if !losses.is_empty() {
                 print(&format!("Only {id} has this data. Jobs that used a volume start with an empty one.\n{losses}"));
                 if !self.yes {
@@ -68,20 +51,10 @@ impl Remove {
                 }
             }
 
-            // Another command may have taken a host away while the operator was reading.
-            let begin = async {
-                let current = lifecycle.removal(id).await?;
-                self.check(&current)?;
-                if let Some(loss) = current.losses.iter().find(|loss| !removal.losses.contains(loss)) {
-                    bail!("nothing was changed, because the list has changed ({loss}): type the command again");
-                }
-                lifecycle
-                    .change_roster(|roster| roster.absences.absent.extend([(id.clone(), Absence::Removing)]))
-                    .await?;
-                anyhow::Ok(())
-            };
-            lifecycle.exclusively(begin).await??;
+            let request = NewRemoval { force: self.force, accepted_losses: removal.losses.clone() };
+            lifecycle.start_removal(id, &request).await?;
         }
+
         print(&format!("removing {id}\n"));
         while lifecycle.roster().await?.absences.absent.get(id) == Some(&Absence::Removing) || is_registered().await? {
             tokio::time::sleep(POLL_INTERVAL).await;

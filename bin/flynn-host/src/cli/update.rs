@@ -58,23 +58,7 @@ impl Update {
         cluster.check_health().await.map_err(unchanged)?;
         let store = daemon::store(&daemon::configured_options()?)?;
         let (repository, version) = self.release.resolve(&store).await?;
-        let mut is_current = state.completed == Some(version);
-        for (id, host) in cluster.releases().await? {
-            let host = host.map_err(|reason| unchanged(format!("host {id}: {reason}")))?;
-            if !host.running.is_some_and(|running| host.downloaded.contains(&running)) {
-                return Err(unchanged(format!(
-                    "host {id} runs no downloaded release to return to: update it step by step"
-                )));
-            }
-            if let Some(pinned) = host.pinned.filter(|pinned| *pinned != version && self.release.version.is_none()) {
-                return Err(unchanged(format!("host {id} is pinned to {pinned}: --version {version} moves the pin")));
-            }
-            is_current &= host.running == Some(version) && host.installed == Some(version);
-        }
-        if let Some(completed) = state.completed.filter(|completed| *completed > version) {
-            return Err(unchanged(format!("the cluster runs {completed}, whose data {version} may be unable to read")));
-        }
-        if is_current {
+        if !state.needs_update(cluster, version, self.release.version.is_some()).await.map_err(unchanged)? {
             let reason = if store.pinned()?.is_some() { ", to which this host is pinned" } else { "" };
             print(&format!("The cluster already runs {version}{reason}.\n"));
             return Ok(None);

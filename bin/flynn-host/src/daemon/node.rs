@@ -130,7 +130,9 @@ impl Node {
         let cluster = flynn_cluster_client::Cluster::new(client.clone(), settings.auth_key.clone());
         let releases =
             flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer), host.identities());
-        let api = host_api(settings, &host, &discoverd, &membership, releases);
+        let maintenance_api =
+            flynn_maintenance::router(cluster.clone(), store.clone(), settings.id.to_string(), host.identities());
+        let api = host_api(settings, &host, &discoverd, &membership, releases.merge(maintenance_api));
         for listener in sockets.http {
             serve(listener, api.clone(), &stop)?;
         }
@@ -226,7 +228,7 @@ fn host_api(
     host: &Arc<Host>,
     discoverd: &Discoverd,
     membership: &Arc<Membership>,
-    releases: axum::Router,
+    of_cluster: axum::Router,
 ) -> axum::Router {
     let daemon = flynn_recovery::api::Daemon {
         discoverd: discoverd.clone(),
@@ -234,7 +236,7 @@ fn host_api(
         own_address: (settings.external_ip, DISCOVERD_PORT).into(),
         state_dir: settings.state_dir.clone(),
     };
-    let others = releases
+    let others = of_cluster
         .merge(patch_api::router(patch_commands(settings), host.identities()))
         .merge(flynn_membership::api::router(Arc::clone(membership), host.identities()))
         .merge(flynn_recovery::api::router(daemon, host.identities()));

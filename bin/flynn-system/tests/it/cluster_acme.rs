@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use flynn_pebble::{Options, Pebble};
+use flynn_pebble::{NameServer, Options, Pebble, TSIG_SECRET};
 use flynn_test_postgres::Database;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -36,9 +36,15 @@ struct Cluster {
 
 impl Cluster {
     async fn new() -> Self {
+        Self::with(|_| {}).await
+    }
+
+    async fn with(change: impl FnOnce(&mut Options)) -> Self {
         let ports = [flynn_test_support::port::reserve(), flynn_test_support::port::reserve()];
         // Bad nonces are disabled, because the test counts the logged requests.
-        let pebble = Pebble::start(Options { bad_nonces: 0, ..Options::new(ports[0], ports[1]) });
+        let mut options = Options { bad_nonces: 0, ..Options::new(ports[0], ports[1]) };
+        change(&mut options);
+        let pebble = Pebble::start(options);
         let folder = tempfile::tempdir().expect("a folder");
         Self {
             database: Database::empty().await,
@@ -213,4 +219,47 @@ async fn orders_resume_when_the_router_or_the_controller_dies_before_issuance() 
     until("the certificate is served", || cluster.check_served());
     assert_eq!(cluster.pebble.logged("There are now 2 accounts"), 0, "they share one account");
     assert!(cluster.pebble.orders() <= 2, "open orders are taken up again: {:#?}", cluster.pebble.log());
+}
+
+#[tokio::test]
+async fn a_cluster_that_the_internet_cannot_reach_gets_one_wildcard_for_all_apps_and_renews_it() {
+    let name_server = NameServer::start();
+    let cluster = Cluster::with(|options| {
+        options.name_server = Some(name_server.address);
+        options.validity = Duration::from_secs(30);
+    })
+    .await;
+    let _controller = cluster.controller();
+    let _routers = [cluster.router("one"), cluster.router("two")];
+    let certificate = |domain: &str| {
+        let all = cluster.api("GET", "/managed-certificates", &Value::Null).expect("a list");
+        all.as_array().expect("a list").iter().find(|it| it["domain"] == domain).cloned().unwrap_or_default()
+    };
+
+    // The name has no address, so the challenges by HTTP and TLS fail.
+    cluster.configure();
+    cluster.route();
+    cluster
+        .api("POST", "/apps", &json!({ "name": "controller", "meta": { "flynn-system-app": "true" } }))
+        .expect("an app");
+    let api_domain = "controller.example.com";
+    let route = json!({ "type": "http", "service": "controller", "domain": api_domain, "managed_certificate_domain": api_domain });
+    cluster.api("POST", "/apps/controller/routes", &route).expect("a route");
+    until("the order fails", || (certificate(DOMAIN)["status"] == "failed").then_some(()));
+
+    cluster.api("PUT", "/dns-zones/example.com", &name_server.zone_settings(TSIG_SECRET)).expect("the key is right");
+    cluster.until_all_serve();
+
+    let first = certificate("*.example.com")["cert"].clone();
+    until("the app's failure is forgotten", || certificate(DOMAIN).get("last_error").is_none().then_some(()));
+    let domains = cluster.api("GET", "/apps/shop/domains", &Value::Null).expect("a list");
+    assert_eq!(domains[0]["certificate"], "automatic");
+
+    let orders = cluster.pebble.orders();
+    until("the wildcard is renewed", || (certificate("*.example.com")["cert"] != first).then_some(()));
+    cluster.until_all_serve();
+    assert_eq!(cluster.pebble.orders(), orders + 1, "the other names order nothing");
+    assert_eq!(name_server.lookup("_acme-challenge.example.com", "TXT"), "");
+    let log = std::fs::read_to_string(cluster.folder.path().join("log")).expect("the folder is ours");
+    assert!(!log.contains(TSIG_SECRET));
 }

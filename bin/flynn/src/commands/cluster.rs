@@ -1,9 +1,11 @@
 //! `flynn cluster`
 
 mod add;
+mod auto_tls;
 mod backup;
 mod build_env;
 mod certificate;
+mod dns;
 mod domain;
 pub(super) mod git;
 mod log_sink;
@@ -26,13 +28,18 @@ use crate::usage::Arguments;
 pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster add [-f] [-d] [--git-url <giturl>] [--no-git] [--image-url <url>]
          [--dashboard-url <url>] [--docker-push-url <url>] [--docker] [-p <tlspin>]
-         <cluster-name> <domain> [<key>]
+         [--address <ip>] <cluster-name> <domain> [<key>]
        flynn cluster remove <cluster-name>
        flynn cluster default [<cluster-name>]
        flynn cluster migrate-domain [-y] <domain>
        flynn cluster update-pin [--clear]
        flynn cluster certificate
        flynn cluster certificate --tls-cert=<file> --tls-key=<file> [--ca-cert=<file>]
+       flynn cluster auto-tls [--agree-tos] [--email <email>] [--directory-url <url>]
+       flynn cluster dns [--json]
+       flynn cluster dns providers
+       flynn cluster dns set [--name-servers <ips>] <zone> <provider>
+       flynn cluster dns remove <zone>
        flynn cluster rotate-key
        flynn cluster rotate-database-password
        flynn cluster log-sink [--json]
@@ -72,6 +79,9 @@ how new hosts become the old cluster.
 a copy, states the pause, and asks. With `--check` it only rehearses.
 `network` shows what apps may connect to. `allow` opens a private network to all of them. `isolate`
 lists the connections that would fail, and asks before it keeps apps apart; `open` undoes that.
+`auto-tls` gets certificates from Let's Encrypt for the platform and all apps' default domains.
+`dns set` gives the cluster the keys of a DNS zone, from the variables that `dns providers` lists.
+It can then get wildcard certificates, also where the internet cannot reach it.
 `certificate` replaces the certificate of the cluster's domain by yours or a self-issued one.
 `rotate-key` replaces the cluster's key, and `rotate-database-password` the password of
 PostgreSQL's superuser. Apps keep running during all three; after an interruption, type the command
@@ -82,12 +92,17 @@ Options:
   -d, --default            make this the default cluster
   -y, --yes                skip the confirmation prompt
   -p, --tls-pin=<tlspin>   SHA-256 of the cluster's certificate, base64
+  --address=<ip>           connect to this address instead of asking DNS
   --no-git                 do not set git up for this cluster
   --git-url=<giturl>       where apps are pushed to, if not at https://git.<domain>
   --image-url=<url>        where images are pushed to, if not at https://images.<domain>
   --dashboard-url=<url>    where the dashboard is
   --docker-push-url=<url>  Docker registry of the cluster
   --docker                 it is at https://docker.<domain>
+  --agree-tos              accept the certificate authority's terms of service
+  --email=<email>          contact address for the certificate authority
+  --directory-url=<url>    ACME directory of another certificate authority
+  --name-servers=<ips>     wait for these servers instead of the zone's, separated by commas
   --rollback               return to the former major version, with all later writes
   --clear                  trust certificates by their authority instead
   --use-ids                name apps and jobs by their ids
@@ -117,6 +132,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["migrate-domain"] => domain::run(context, arguments).await,
         ["update-pin"] => pin::run(context, arguments.has("--clear")).await,
         ["certificate"] => certificate::run(context, arguments).await,
+        ["auto-tls"] => auto_tls::run(context, arguments).await,
+        ["dns", ..] => dns::run(context, arguments).await,
         ["rotate-key"] => rotate_key::run(context).await,
         ["upgrade-database"] => upgrade_database::run(context, arguments).await,
         ["rotate-database-password"] => rotate_database_password::run(context).await,
@@ -157,6 +174,7 @@ fn remove(context: &Context, name: &str) -> Result<(), Failure> {
     let Some(removed) = config.remove(name) else { return Ok(()) };
     context.save(&config)?;
     git::remove_config(context, &removed);
+    git::remove_redirects(context, &removed);
     output::message(&if was_default && !config.default.is_empty() {
         format!("Cluster {name:?} removed and {:?} is now the default cluster.", config.default)
     } else {

@@ -1,6 +1,9 @@
 //! `flynn login`
 
 use std::io::BufRead as _;
+use std::net::Ipv4Addr;
+
+use flynn_types::setup::address_of_domain;
 
 use super::cluster::git;
 use crate::context::{self, Context, TRUST_BY_PIN};
@@ -93,7 +96,10 @@ async fn find_cluster(context: &Context, config: &Config, requested: Option<&str
         users => !users?.is_empty(),
     };
     let routes = if has_accounts { controller.app_routes("controller").await? } else { Vec::new() };
-    let site = routes.iter().find(|route| route.https_redirect && !route.domain.starts_with("controller."));
+    let sites = routes.iter().filter(|route| route.https_redirect && !route.domain.starts_with("controller."));
+    // The bare address has the API's certificate only as long as the client uses that address too, with a pin.
+    let address = if cluster.tls_pin.is_empty() { "" } else { cluster.address.as_str() };
+    let site = sites.min_by_key(|route| (route.domain != address, route.domain.parse::<Ipv4Addr>().is_ok()));
     let site = site.ok_or_else(|| {
         Failure::new(format!("cluster {:?} is used with its key, and has no login", cluster.name))
             .hint("`flynn user invite --admin YOUR-ADDRESS` prints a link that gives you an account")
@@ -110,7 +116,7 @@ fn cluster_of_issuer(config: &Config, issuer: &Issuer) -> Cluster {
     // The first administrator has usually added the cluster with its key before.
     for cluster in &config.clusters {
         let sites = ["dashboard", "flynn-dashboard"].map(|name| cluster.controller_url.replacen("controller", name, 1));
-        if sites.iter().any(|site| is_issuer(site)) {
+        if sites.iter().any(|site| is_issuer(site)) || is_issuer(&format!("https://{}", cluster.address)) {
             return with_own_issuer(cluster, issuer);
         }
     }
@@ -201,8 +207,14 @@ fn new_cluster(login: Cluster, audience: Audience, arguments: &Arguments) -> Res
             .unwrap_or(default_name),
         None => default_name,
     };
+
+    // A cluster without a domain has its dashboard at its address, and its names need no DNS then.
+    let issuer_host = url::Url::parse(&login.oauth_url).ok().and_then(|url| url.host_str().map(str::to_owned));
+    let is_trial = address_of_domain(domain).is_some();
+    let address = issuer_host.filter(|host| is_trial && host.parse::<Ipv4Addr>().is_ok());
     Ok(Cluster {
         name,
+        address: address.unwrap_or_default(),
         oauth_url: login.oauth_url,
         tls_pin: if login.oauth_trust.is_empty() { String::new() } else { login.tls_pin },
         oauth_trust: login.oauth_trust,

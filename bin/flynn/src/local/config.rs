@@ -21,6 +21,8 @@ pub(crate) struct Cluster {
     pub(crate) git_url: String,
     pub(crate) image_url: String,
     pub(crate) docker_push_url: String,
+    /// Takes the place of DNS for the names of those URLs.
+    pub(crate) address: String,
     /// Keys written by other versions of the client.
     pub(crate) unknown: Table,
 }
@@ -37,7 +39,7 @@ impl std::fmt::Debug for Cluster {
 type Field = (&'static str, bool, fn(&Cluster) -> &str, fn(&mut Cluster, String));
 
 /// In the order of existing files.
-const FIELDS: [Field; 10] = [
+const FIELDS: [Field; 11] = [
     ("Name", true, |cluster| &cluster.name, |cluster, text| cluster.name = text),
     ("OAuthURL", false, |cluster| &cluster.oauth_url, |cluster, text| cluster.oauth_url = text),
     ("OAuthTrust", false, |cluster| &cluster.oauth_trust, |cluster, text| cluster.oauth_trust = text),
@@ -48,6 +50,7 @@ const FIELDS: [Field; 10] = [
     ("GitURL", true, |cluster| &cluster.git_url, |cluster, text| cluster.git_url = text),
     ("ImageURL", true, |cluster| &cluster.image_url, |cluster, text| cluster.image_url = text),
     ("DockerPushURL", false, |cluster| &cluster.docker_push_url, |cluster, text| cluster.docker_push_url = text),
+    ("Address", false, |cluster| &cluster.address, |cluster, text| cluster.address = text),
 ];
 
 /// All clusters and the name of the default one.

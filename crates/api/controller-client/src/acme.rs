@@ -6,6 +6,7 @@ use flynn_types::acme::{
     AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, ExternalAccount, ManagedCertificate,
     WithExternalAccount,
 };
+use flynn_types::setup::DnsChallengeStatus;
 use futures_util::{Stream, StreamExt as _};
 use http::Method;
 use serde::de::IgnoredAny;
@@ -99,6 +100,24 @@ impl Client {
         self.http.send_json(Method::PUT, &record_path(domain, term), &json!({ "challenge": challenge })).await
     }
 
+    /// Returns whether a domain can be proven by DNS, and which name servers have the value unless that is empty.
+    /// Returns `None` if the controller is of a version without DNS challenges.
+    pub async fn dns_challenge_status(
+        &self,
+        domain: &str,
+        value: &str,
+    ) -> Result<Option<DnsChallengeStatus>, ClientError> {
+        optional(self.http.get_json(&dns_path(domain, 0, value)).await)
+    }
+
+    pub async fn put_dns_challenge(&self, term: i64, domain: &str, value: &str) -> Result<(), ClientError> {
+        self.http.send(Method::PUT, &dns_path(domain, term, value)).await
+    }
+
+    pub async fn delete_dns_challenge(&self, term: i64, domain: &str, value: &str) -> Result<(), ClientError> {
+        self.http.send(Method::DELETE, &dns_path(domain, term, value)).await
+    }
+
     /// Forgets a domain, unless a route names it.
     pub async fn delete_acme_record(&self, term: i64, domain: &str) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &record_path(domain, term)).await
@@ -107,4 +126,8 @@ impl Client {
 
 fn record_path(domain: &str, term: i64) -> String {
     format!("/acme/records/{}?term={term}", path_segment(domain))
+}
+
+fn dns_path(domain: &str, term: i64, value: &str) -> String {
+    format!("/acme/records/{}/dns?term={term}&value={}", path_segment(domain), path_segment(value))
 }

@@ -34,6 +34,7 @@ mod routes;
 mod running_jobs;
 mod schedules;
 mod secrets;
+mod setup;
 mod startup_warnings;
 mod team_rules;
 mod volumes;

@@ -11,7 +11,7 @@ mod parser;
 
 pub use client::{
     Addresses, AnyCertificate, Attached, Attachment, ByteStream, Client, ClientError, Detached, Download, Egress,
-    Follow, Followed, Hijacked, certificate_of, path_segment, with_query,
+    Follow, Followed, Hijacked, certificate_at, certificate_of, path_segment, with_query,
 };
 pub use flynn_tasks::{Backoff, retry};
 pub use flynn_types::sse::Item;

@@ -8,7 +8,7 @@
 //! [`overview`], [`metrics`], [`log_search`], [`report`] and [`notification`] show how apps and clusters are doing, and
 //! [`source`] has the builds that need no client, and [`operation`] the long operations that the cluster carries out.
 //! [`inventory`] says where the data of apps is. [`team`] has the rules of teams, [`account`] the logins of people, and
-//! [`rotation`] the further users of databases.
+//! [`rotation`] the further users of databases. [`setup`] and [`maintenance`] have the operator's work.
 //! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
@@ -34,6 +34,7 @@ pub mod image;
 pub mod init;
 pub mod inventory;
 pub mod log_search;
+pub mod maintenance;
 pub mod metrics;
 mod named;
 pub mod network;
@@ -46,6 +47,7 @@ pub mod roster;
 pub mod rotation;
 pub mod router;
 pub mod secret;
+pub mod setup;
 pub mod sirenia;
 pub mod size;
 pub mod source;

@@ -27,6 +27,7 @@ mod cron;
 mod encryption;
 mod operations;
 mod purge;
+mod scale_out;
 mod serve;
 mod service_meta;
 mod tasks;

@@ -13,6 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) fn task(api: &ApiState) -> Task {
     let mut kinds = flynn_moves::kinds(api);
     kinds.push(flynn_instances::rotation(api));
+    kinds.push(crate::scale_out::kind(api));
     let runner = Runner::new(api.pool.clone(), kinds, Timing::default(), api.tasks.clone(), api.shutdown.clone());
 
     let pass = Claiming { api: api.clone(), runner, is_bootstrapped: !api.mode.is_cluster() };

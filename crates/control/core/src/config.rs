@@ -6,10 +6,12 @@ mod single_sign_on;
 pub use error::ConfigError;
 pub use single_sign_on::SingleSignOn;
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use flynn_types::secret::Secret;
+use flynn_types::setup::address_of_domain;
 
 use crate::credentials::{Keys, TokenKey};
 use crate::domain;
@@ -34,6 +36,8 @@ pub struct Config {
     pub default_route_domain: String,
     /// The name at which people log in; empty for one below the cluster's domain.
     pub dashboard_domain: String,
+    /// An address at which that site answers too. A cluster that has begun without a domain has one.
+    pub dashboard_address: Option<Ipv4Addr>,
     /// The folder with the pages of that site.
     pub dashboard_dir: PathBuf,
     pub single_sign_on: Option<SingleSignOn>,
@@ -89,6 +93,7 @@ pub mod vars {
     pub const CA_CERT: &str = "CA_CERT";
     pub const DEFAULT_ROUTE_DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
     pub const DASHBOARD_DOMAIN: &str = "DASHBOARD_DOMAIN";
+    pub const DASHBOARD_ADDRESS: &str = "DASHBOARD_ADDRESS";
     pub const AUDIT_RETENTION_DAYS: &str = "AUDIT_RETENTION_DAYS";
     pub const MAX_TOKEN_DAYS: &str = "MAX_TOKEN_DAYS";
     pub const ACCEPT_INHERITED_ACCESS: &str = "ACCEPT_INHERITED_ACCESS";
@@ -118,6 +123,7 @@ impl Config {
             ca_cert: String::new(),
             default_route_domain: String::new(),
             dashboard_domain: String::new(),
+            dashboard_address: None,
             dashboard_dir: "/usr/share/flynn/dashboard".into(),
             confine_fetches: None,
             single_sign_on: None,
@@ -146,6 +152,18 @@ impl Config {
             ("", cluster) => vec![format!("dashboard.{cluster}"), format!("flynn-dashboard.{cluster}")],
             (own, _) => vec![own.to_owned()],
         }
+    }
+
+    /// Returns all values of the header `Host` at which that site answers.
+    pub fn dashboard_hosts(&self) -> Vec<String> {
+        let mut hosts = self.dashboard_domains();
+        hosts.extend(self.dashboard_address.map(|address| address.to_string()));
+        hosts
+    }
+
+    /// Whether the cluster still has the domain of a wildcard DNS service with which it has begun.
+    pub fn is_trial(&self) -> bool {
+        self.dashboard_address.is_some() && address_of_domain(&self.default_route_domain).is_some()
     }
 
     /// Reads the variables; empty ones count as unset.
@@ -185,6 +203,14 @@ impl Config {
             let expected = "a name of its own, such as login.example.com";
             return Err(ConfigError::Invalid { name: vars::DASHBOARD_DOMAIN, text: dashboard_domain, expected });
         }
+        let dashboard_address = match var(vars::DASHBOARD_ADDRESS) {
+            text if text.is_empty() => None,
+            text => Some(text.parse().map_err(|_| ConfigError::Invalid {
+                name: vars::DASHBOARD_ADDRESS,
+                text,
+                expected: "an IPv4 address",
+            })?),
+        };
         let origins = list(&var(vars::CORS_ALLOWED_ORIGINS));
         Ok(Self {
             keys,
@@ -192,6 +218,7 @@ impl Config {
             ca_cert: var(vars::CA_CERT),
             default_route_domain: var(vars::DEFAULT_ROUTE_DOMAIN),
             dashboard_domain,
+            dashboard_address,
             confine_fetches: var(vars::CONFINE_BUILD_FETCHES).parse().ok(),
             single_sign_on: SingleSignOn::from_vars(&var)?,
             audit_retention_days: limit(vars::AUDIT_RETENTION_DAYS, DEFAULT_AUDIT_RETENTION_DAYS)?,

@@ -13,6 +13,11 @@ pub fn is_domain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_label)
 }
 
+/// Whether the name is this domain, or lies below it.
+pub fn is_within(name: &str, domain: &str) -> bool {
+    name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
 /// Longest part between dots, and longest name, in DNS (RFC 1035 section 2.3.4).
 pub const MAX_LABEL_LEN: usize = 63;
 const MAX_NAME_LEN: usize = 253;
@@ -21,7 +26,7 @@ const MAX_NAME_LEN: usize = 253;
 ///
 /// # Errors
 /// Fails if no request could ever match the domain.
-pub(crate) fn canonical(domain: &str) -> Result<String, String> {
+pub fn canonical(domain: &str) -> Result<String, String> {
     let (wildcard, name) = domain.strip_prefix("*.").map_or(("", domain), |name| ("*.", name));
     if domain == "*" || name.parse::<IpAddr>().is_ok() {
         return Ok(domain.to_owned());

@@ -82,6 +82,7 @@ pub mod schedule_times;
 pub mod scheduler;
 pub mod sharing;
 mod state;
+pub mod system_env;
 pub mod validation;
 pub mod volumes;
 pub mod workers;

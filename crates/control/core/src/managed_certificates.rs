@@ -42,9 +42,11 @@ pub(crate) async fn presented(sql: &mut PgConnection, route: &Route) -> Result<O
 }
 
 /// Fills in the managed certificates that routes present, for clients. Routers already know them.
+///
+/// A wildcard stays out, because it also serves the names of other apps.
 pub async fn present(sql: &mut PgConnection, routes: &mut [Route]) -> Result<()> {
     let domains = routes.iter().map(|route| domain_of(&route.managed_certificate_domain));
-    let domains: Vec<String> = domains.filter(|domain| !domain.is_empty()).collect();
+    let domains: Vec<String> = domains.filter(|domain| !domain.is_empty() && !domain.starts_with("*.")).collect();
     if domains.is_empty() {
         return Ok(());
     }

@@ -117,7 +117,7 @@ impl PlatformGuard {
 
         // Clients cannot reach the API by the dashboard's route.
         let mut routes = store::route::list(sql, Some(&route.parent_ref)).await?;
-        routes.retain(|other| !api.config.dashboard_domains().contains(&other.domain));
+        routes.retain(|other| !api.config.dashboard_hosts().contains(&other.domain));
         if routes.iter().any(|other| other.id != route.id && other.service == route.service) {
             return Ok(());
         }

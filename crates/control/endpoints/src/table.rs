@@ -143,6 +143,8 @@ macro_rules! typed_handler {
     };
 }
 
+typed_handler!();
+
 typed_handler!(A);
 
 typed_handler!(A, B);

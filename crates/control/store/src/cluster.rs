@@ -68,6 +68,24 @@ pub async fn unfinished_migration(sql: &mut PgConnection, id: Uuid) -> Result<Op
     Ok(query.bind(id).fetch_optional(sql).await?.as_ref().map(migration).transpose()?)
 }
 
+/// Returns the newest migration if it is unfinished, and leads from or to the cluster's present domain.
+pub async fn running_migration(sql: &mut PgConnection, domain: &str) -> Result<Option<DomainMigration>> {
+    let query = sqlx::query(
+        "SELECT * FROM (SELECT * FROM domain_migrations ORDER BY created_at DESC LIMIT 1) newest
+         WHERE finished_at IS NULL AND $1 IN (old_domain, domain)",
+    );
+    Ok(query.bind(domain).fetch_optional(sql).await?.as_ref().map(migration).transpose()?)
+}
+
+/// Returns the reason why a migration's last attempt has failed, or an empty text.
+pub async fn migration_error(sql: &mut PgConnection, id: &str) -> Result<String> {
+    let query = sqlx::query_scalar(
+        "SELECT coalesce(data->>'error', '') FROM events WHERE object_type = 'domain_migration' AND object_id = $1
+         ORDER BY event_id DESC LIMIT 1",
+    );
+    Ok(query.bind(id).fetch_optional(sql).await?.unwrap_or_default())
+}
+
 /// Stores the certificate unless the migration has one already, and returns the stored one.
 pub async fn set_migration_certificate(sql: &mut PgConnection, id: Uuid, certificate: &TlsCert) -> Result<TlsCert> {
     let update = sqlx::query(

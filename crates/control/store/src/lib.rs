@@ -41,6 +41,7 @@ mod columns;
 pub mod credentials;
 pub mod deleted;
 pub mod deployment;
+pub mod dns_zone;
 pub mod draft;
 mod error;
 pub mod event;

@@ -82,6 +82,23 @@ pub async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str) -> Res
     Ok(certificate(&upsert.bind(domain).bind(route_id).fetch_one(sql).await?)?)
 }
 
+/// Has the failed orders of a zone repeated at once, and returns their certificates.
+pub async fn retry_within(sql: &mut PgConnection, zone: &str) -> Result<Vec<ManagedCertificate>> {
+    let update = sqlx::query(
+        "UPDATE managed_certificates SET notes = notes - 'failure', updated_at = now(),
+            status = CASE status WHEN 'failed' THEN 'pending' ELSE status END
+         WHERE deleted_at IS NULL AND notes ? 'failure' AND right('.' || domain, length($1) + 1) = '.' || $1 RETURNING *",
+    );
+    Ok(all(&update.bind(zone).fetch_all(sql).await?, certificate)?)
+}
+
+pub async fn is_named_by_route(sql: &mut PgConnection, domain: &str) -> Result<bool> {
+    let select = sqlx::query_scalar(
+        "SELECT EXISTS (SELECT FROM http_routes WHERE deleted_at IS NULL AND lower(rtrim(managed_certificate_domain, '.')) = $1)",
+    );
+    Ok(select.bind(domain).fetch_one(sql).await?)
+}
+
 /// Binds the parameters `$2` to `$7` of an update.
 fn bind_fields<'q>(
     update: Query<'q, Postgres, PgArguments>,

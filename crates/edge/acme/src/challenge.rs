@@ -23,6 +23,9 @@ pub enum ChallengeKind {
     /// A certificate on port 443 (RFC 8737).
     #[serde(rename = "tls-alpn-01")]
     TlsAlpn01,
+    /// A TXT record in the domain's zone (RFC 8555 section 8.4). Only this proves a wildcard.
+    #[serde(rename = "dns-01")]
+    Dns01,
 }
 
 impl fmt::Display for ChallengeKind {
@@ -30,10 +33,12 @@ impl fmt::Display for ChallengeKind {
         f.write_str(match self {
             Self::Http01 => "http-01",
             Self::TlsAlpn01 => "tls-alpn-01",
+            Self::Dns01 => "dns-01",
         })
     }
 }
 
+/// Reads the challenges that a router can answer by itself.
 impl std::str::FromStr for ChallengeKind {
     type Err = String;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A lower-case DNS name without a final dot, such as `shop.example.com`. Safe to use as a file name.
+/// A lower-case DNS name without a final dot, such as `shop.example.com` or `*.example.com`. Safe to use as a file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Domain(Arc<str>);
@@ -15,10 +15,6 @@ pub struct Domain(Arc<str>);
 /// Why no certificate can be ordered for a name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDomain {
-    #[error(
-        "{0:?} is a wildcard, for which authorities demand a DNS challenge that is not offered: give the route a certificate"
-    )]
-    Wildcard(String),
     #[error("{0:?} is an address: give the route a certificate, or name a domain")]
     Address(String),
     #[error("{0:?} is not a DNS name of at least two labels")]
@@ -29,6 +25,15 @@ impl Domain {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    pub fn is_wildcard(&self) -> bool {
+        self.0.starts_with("*.")
+    }
+
+    /// Returns the wildcard whose certificate is valid for this name too.
+    pub fn covering_wildcard(&self) -> Option<Self> {
+        flynn_types::setup::covering_wildcard(&self.0).map(|name| Self(name.into()))
+    }
 }
 
 impl FromStr for Domain {
@@ -36,14 +41,12 @@ impl FromStr for Domain {
 
     fn from_str(text: &str) -> Result<Self, InvalidDomain> {
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if name.starts_with("*.") || name == "*" {
-            return Err(InvalidDomain::Wildcard(text.to_owned()));
-        }
         if name.parse::<IpAddr>().is_ok() {
             return Err(InvalidDomain::Address(text.to_owned()));
         }
-        let labels = name.split('.').count();
-        if labels < 2 || name.len() > 253 || !name.split('.').all(is_label) {
+
+        let mut labels = name.strip_prefix("*.").unwrap_or(&name).split('.');
+        if labels.clone().count() < 2 || name.len() > 253 || !labels.all(is_label) {
             return Err(InvalidDomain::Name(text.to_owned()));
         }
         Ok(Self(name.into()))
@@ -93,8 +96,9 @@ mod tests {
     #[test]
     fn unsupported_names_are_refused_with_a_reason() {
         for (text, reason) in [
-            ("*.example.com", "wildcard"),
-            ("*", "wildcard"),
+            ("*.com", "DNS name"),
+            ("a.*.example.com", "DNS name"),
+            ("*", "DNS name"),
             ("10.0.0.1", "address"),
             ("::1", "address"),
             ("localhost", "DNS name"),

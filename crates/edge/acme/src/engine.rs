@@ -20,7 +20,8 @@ use self::attempt::{Attempt, Orders, Outcome, TaskResult};
 use self::renewal_check::RenewalCheck;
 use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
-use crate::plan::{Action, next_action};
+use crate::plan::{Action, Coverage, coverage, next_action};
+use crate::record::CertificateRecord;
 use crate::settings::Settings;
 use crate::store::{ANNOUNCE_INTERVAL, Contents, Lease, Store, StoreError};
 use crate::view::View;
@@ -223,7 +224,8 @@ impl Reconciler {
             }
             is_changed
         });
-        self.metrics.update(&self.contents, &self.desired);
+        let is_uncovered = |domain: &&Domain| self.coverage(domain, Utc::now()) == Coverage::None;
+        self.metrics.update(&self.contents, &self.desired.iter().filter(is_uncovered).cloned().collect());
         let Some(orders) = self.orders.clone() else { return Ok(MAX_SLEEP_DURATION) };
         self.ensure_lease().await?;
         match self.lease.clone() {
@@ -263,6 +265,14 @@ impl Reconciler {
         for domain in
             desired.union(&stored).filter(|domain| !self.running.contains(*domain)).cloned().collect::<Vec<_>>()
         {
+            let coverage = if desired.contains(&domain) { self.coverage(&domain, now) } else { Coverage::None };
+            if coverage == Coverage::Issued {
+                self.forget_own_certificate(lease, &domain, now).await?;
+            }
+            if coverage != Coverage::None {
+                continue;
+            }
+
             let managed = self.contents.certificates.get(&domain);
             let mut action =
                 next_action(managed.map(|managed| &**managed), desired.contains(&domain), &orders.settings, now);
@@ -283,8 +293,7 @@ impl Reconciler {
                     self.next_renewal_checks.remove(&domain);
                 }
                 // At the concurrency limit: wait for an order to finish.
-                _ if self.running.len() - usize::from(self.is_checking_renewal)
-                    >= orders.settings.timing.max_concurrent_orders.max(1) => {}
+                _ if !self.has_room_for(&domain, orders.settings.timing.max_concurrent_orders) => {}
                 action => {
                     let managed = managed.cloned();
                     let attempt =
@@ -299,6 +308,38 @@ impl Reconciler {
         }
         // Always sleep, or an immediate failure would make the loop spin.
         Ok(sleep.max(Duration::from_millis(20)))
+    }
+
+    /// The order of a wildcard may wait long for DNS, so wildcards leave half of the places to other names.
+    fn has_room_for(&self, domain: &Domain, limit: usize) -> bool {
+        let orders = self.running.len() - usize::from(self.is_checking_renewal);
+        let wildcards = self.running.iter().filter(|running| running.is_wildcard()).count();
+        orders < limit.max(1) && (!domain.is_wildcard() || wildcards < (limit / 2).max(1))
+    }
+
+    fn coverage(&self, domain: &Domain, now: DateTime<Utc>) -> Coverage {
+        let is_desired =
+            |wildcard: &Domain| self.desired.contains(wildcard) || self.contents.desired.contains(wildcard);
+        match domain.covering_wildcard().filter(is_desired) {
+            Some(wildcard) => coverage(self.contents.certificates.get(&wildcard).map(|record| &**record), now),
+            None => Coverage::None,
+        }
+    }
+
+    /// Empties the record of a name that a wildcard covers. Its certificate would otherwise end, and raise an alarm.
+    async fn forget_own_certificate(
+        &self,
+        lease: &Arc<dyn Lease>,
+        domain: &Domain,
+        now: DateTime<Utc>,
+    ) -> Result<(), StoreError> {
+        let Some(record) = self.contents.certificates.get(domain) else { return Ok(()) };
+        if record.issued.is_none() && record.order.is_none() && record.failure.is_none() {
+            return Ok(());
+        }
+
+        let empty = CertificateRecord::new(domain.clone(), record.id.clone(), now);
+        lease.put(&CertificateRecord { created_at: record.created_at, ..empty }).await
     }
 
     /// Starts a domain's renewal check if it is due. Returns the time of the next check if that is in the future.

@@ -11,6 +11,9 @@
 //! decides what to order. A [`store::Store`] holds all state: [`store::controller::ControllerStore`] for the routers of
 //! a cluster, [`store::file_system::FileSystemStore`] for routers that share a file system.
 //!
+//! Routers answer the challenges by HTTP and TLS themselves. The lease publishes those by DNS, which only the controller can do.
+//! While a route asks for a wildcard and that can be had, the names that it covers get no certificates of their own.
+//!
 //! **Invariant:** [`plan`] reads no clock, no store and no socket.
 //! **Invariant:** state that must survive a crash is stored before the next step, so an order can be resumed or
 //! replaced from any point.

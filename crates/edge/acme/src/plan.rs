@@ -53,8 +53,31 @@ pub fn next_action(
     }
 }
 
+/// Whether a wildcard spares a name its own certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    None,
+    /// The wildcard is being ordered, and nothing has failed yet.
+    Expected,
+    Issued,
+}
+
+/// Decides from the record of a wildcard that a route asks for. If the wildcard cannot be renewed, the names get their own
+/// certificates when a sixth of its lifetime is left, which is half of the time for its renewal.
+pub fn coverage(wildcard: Option<&CertificateRecord>, now: DateTime<Utc>) -> Coverage {
+    let has_failed = wildcard.is_some_and(|record| record.failure.is_some());
+    let issued = wildcard.and_then(|record| record.issued.as_ref());
+    let lasts = issued.is_some_and(|issued| now < issued.not_after - (issued.not_after - issued.not_before) / 6);
+
+    match (lasts, has_failed) {
+        (true, _) => Coverage::Issued,
+        (false, false) => Coverage::Expected,
+        (false, true) => Coverage::None,
+    }
+}
+
 /// Chooses a challenge that has not just failed: the last successful one if possible, otherwise the preferred one.
-fn challenge(managed: Option<&CertificateRecord>, settings: &Settings) -> ChallengeKind {
+pub(crate) fn challenge(managed: Option<&CertificateRecord>, settings: &Settings) -> ChallengeKind {
     let refused = managed.and_then(|managed| managed.failure.as_ref()).map(|failure| &failure.refused);
     let worked = managed.and_then(|managed| managed.issued.as_ref()).map(|issued| issued.challenge);
     let offered = || settings.challenges.iter().copied();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::challenge::Challenge;
 use crate::domain::Domain;
-use crate::record::CertificateRecord;
+use crate::record::{CertificateRecord, IssuedCertificate};
 use crate::store::Contents;
 
 /// A snapshot of the store for a router.
@@ -18,6 +18,13 @@ pub struct View {
 }
 
 impl View {
+    /// Returns the certificate to serve for a domain: its own or a wildcard, whichever lasts longer.
+    pub fn issued(&self, domain: &Domain) -> Option<&IssuedCertificate> {
+        let of = |domain: &Domain| self.certificates.get(domain)?.issued.as_ref();
+        let wildcard = domain.covering_wildcard().and_then(|wildcard| of(&wildcard));
+        [wildcard, of(domain)].into_iter().flatten().max_by_key(|issued| issued.not_after)
+    }
+
     pub fn of(contents: &Contents) -> Self {
         let issued = contents.certificates.iter().filter(|(_, managed)| managed.issued.is_some());
         let certificates = issued.map(|(domain, managed)| (domain.clone(), Arc::clone(managed))).collect();

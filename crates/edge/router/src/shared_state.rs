@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +28,8 @@ pub(crate) struct Snapshot {
     /// By port.
     pub(crate) tcp: BTreeMap<u16, Arc<TcpRoute>>,
     pub(crate) challenges: Arc<Challenges>,
+    /// The bare addresses that lead to the controller, by the time of creation and the id of their routes.
+    pub(crate) dashboard_addresses: BTreeMap<(GoTime, Arc<str>), Arc<str>>,
     /// Whether there ever was a complete list of routes.
     pub(crate) synced: bool,
 }

@@ -1,10 +1,12 @@
 //! Applies changes from sources to the routes, then builds and publishes the next snapshot. It is the only writer.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flynn_acme::{Domain, IssuedCertificate, View};
+use flynn_types::discoverd::CONTROLLER_SERVICE;
 use flynn_types::error::with_causes;
 use flynn_types::router::Route;
 use rustls::sign::CertifiedKey;
@@ -254,6 +256,9 @@ impl SnapshotBuilder {
             app_log,
             metrics: self.shared.metrics.route(&id, route),
         };
+        if route.service == CONTROLLER_SERVICE && route.domain.parse::<Ipv4Addr>().is_ok() {
+            self.next.dashboard_addresses.insert((route.created_at, Arc::clone(&id)), route.domain.as_str().into());
+        }
         self.next.table.set(&id, mount, Arc::new(http));
     }
 
@@ -311,6 +316,7 @@ impl SnapshotBuilder {
     /// Removes a route from the next snapshot and drops its metrics.
     fn unmount(&mut self, route: &Route) {
         self.next.table.remove(&route.id);
+        self.next.dashboard_addresses.retain(|(_, id), _| **id != *route.id);
         if self.next.tcp.get(&route.port).is_some_and(|tcp| *tcp.id == *route.id) {
             self.next.tcp.remove(&route.port);
         }
@@ -400,7 +406,7 @@ impl SnapshotBuilder {
 /// The automatic certificate of a route, if there is one.
 fn issued<'a>(view: &'a View, route: &Route) -> Option<&'a IssuedCertificate> {
     let domain: Domain = route.managed_certificate_domain.parse().ok()?;
-    view.certificates.get(&domain)?.issued.as_ref()
+    view.issued(&domain)
 }
 
 /// Yields to other tasks while a long list is applied.

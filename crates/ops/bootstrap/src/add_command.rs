@@ -4,6 +4,7 @@ use flynn_controller_client::Client as Controller;
 use flynn_discoverd_client::Client as Discoverd;
 use flynn_types::controller::Release;
 use flynn_types::router::Route;
+use flynn_types::setup::address_of_domain;
 
 use crate::error::{Error, Result, ResultExt as _, failure};
 use crate::records::pin;
@@ -24,9 +25,13 @@ pub async fn add_command(discoverd: &Discoverd) -> Result<String, Error> {
     let release =
         client.current_release("controller").await.with_context(|| "read the release of app controller".into())?;
     let domain = env(&release, "DEFAULT_ROUTE_DOMAIN");
+    let address = env(&release, "DASHBOARD_ADDRESS");
+    let is_trial = !address.is_empty() && address_of_domain(&domain).is_some();
+    let add = if is_trial { format!("flynn cluster add --address {address}") } else { "flynn cluster add".to_owned() };
+
     // Automatic certificates change at each renewal, and clients trust their authority without a pin.
     if env(&release, "AUTO_TLS") == "true" && env(&release, "CA_CERT").is_empty() {
-        return Ok(format!("flynn cluster add default {domain} {}", shell_word(key)));
+        return Ok(format!("{add} default {domain} {}", shell_word(key)));
     }
     let routes = client.app_routes("controller").await.with_context(|| "list the routes of app controller".into())?;
     let cert = match certificate_of_route(&routes, &format!("controller.{domain}")) {
@@ -42,7 +47,7 @@ pub async fn add_command(discoverd: &Discoverd) -> Result<String, Error> {
             "neither the controller's route nor the release of app router (TLSCERT) has a certificate",
         ));
     }
-    Ok(format!("flynn cluster add -p {} default {domain} {}", pin(&cert)?, shell_word(key)))
+    Ok(format!("{add} -p {} default {domain} {}", pin(&cert)?, shell_word(key)))
 }
 
 /// The certificate that routers present for a domain, unless it is their default one.

@@ -71,6 +71,8 @@ impl OldApp {
         app_state.release.env.retain(|name, value| name != "PRIVATE_CLIENTS" || value != "none");
         // These describe the new cluster's hosts and images.
         let is_new = |name: &str| ["SINGLETON", "TELEMETRY_CLUSTER_ID"].contains(&name) || name.contains("_IMAGE_");
+        let has_address = app_state.release.env.contains_key("DASHBOARD_ADDRESS");
+        let is_new = |name: &str| is_new(name) || (has_address && name == "DASHBOARD_ADDRESS");
         // Components of earlier releases held the cluster's key.
         let is_obsolete = |name: &str| name == "CONTROLLER_KEY";
         app_state.release.env.extend(self.env.into_iter().filter(|(name, _)| !is_new(name) && !is_obsolete(name)));

@@ -30,6 +30,7 @@ mod backup;
 mod cluster;
 mod components;
 mod context;
+mod domain;
 mod download;
 mod error;
 mod manifest;

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::action::{Action, Outcome};
 use crate::cluster::InitialHosts;
 use crate::context::{Context, EnvLookup, Recorder};
+use crate::domain::ClusterDomain;
 use crate::error::{Error, Result, ResultExt as _, error_chain, failure};
 use crate::manifest::Manifest;
 use crate::options::Options;
@@ -53,13 +54,16 @@ pub async fn bootstrap(
         (Some(ids), None) => manifest.only(ids)?,
         _ => manifest,
     };
-    // A restored cluster keeps the old domain, which its routes and certificates use.
-    let domain = backup.as_ref().and_then(|backup| backup::controller_env(backup, "DEFAULT_ROUTE_DOMAIN"));
-    let var = Arc::new(move |name: &str| domain.clone().filter(|_| name == "CLUSTER_DOMAIN").or_else(|| var(name)));
     let online = Step { id: "online-hosts".into(), action: "check".into(), fields: serde_json::Map::new() };
     report.start(&online);
     let cluster =
         InitialHosts::wait_for_hosts(&options).await.inspect_err(|err| report.error(&online, &error_chain(err)))?;
+
+    let first_ip = cluster.hosts.first().map_or("", |host| host.ip.as_str());
+    let domain = ClusterDomain::choose(&state, backup.as_ref(), &var, first_ip)?;
+    let chosen = domain.clone();
+    let var = Arc::new(move |name: &str| chosen.variable(name).or_else(|| var(name)));
+
     let mut runner = Runner { options, cluster, state, report, key_step: None, backup, restore_plan, var };
     runner.refuse_a_foreign_cluster().await.inspect_err(|err| runner.report.error(&online, &error_chain(err)))?;
     match &runner.backup {
@@ -69,6 +73,8 @@ pub async fn bootstrap(
     if let Some(plan) = &runner.restore_plan {
         runner.state.save_plan(download::PLAN_STEP, &plan.point)?;
     }
+    domain.save(&mut runner.state)?;
+
     let mut steps = manifest.steps.into_iter().peekable();
     while let Some(step) = steps.next() {
         // Before the last step, because scripts take the last line of the output for the client's command.
@@ -76,6 +82,9 @@ pub async fn bootstrap(
             && let Ok(policy) = flynn_membership::Policy::read(&runner.cluster.discoverd).await
         {
             runner.report.plain(&policy.describe());
+        }
+        if let Some(notice) = domain.notice().filter(|_| steps.peek().is_none()) {
+            runner.report.plain(&notice);
         }
         if steps.peek().is_none() && runner.options.bucket.is_some() {
             runner.report.plain(AFTER_RESTORE);

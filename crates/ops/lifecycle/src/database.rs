@@ -6,6 +6,7 @@ use flynn_discoverd_client::Client as Discoverd;
 use flynn_inventory::{PeerData, host_of, registration_of};
 use flynn_sirenia_client::Client as PeerClient;
 use flynn_types::discoverd::Instance;
+use flynn_types::report::PeerReport;
 use flynn_types::sirenia::{ClusterState, DatabaseInfo, IdKey, Role};
 use futures_util::future::join_all;
 
@@ -123,6 +124,17 @@ impl Database {
         let can_lead = best.role != Role::Async && best.data != Some(PeerData::Outdated);
         let has_partner = self.peers.len() > 1 || self.deposed_host.is_some();
         (!can_lead || !has_partner).then_some(&best.host)
+    }
+
+    pub(crate) fn peer_reports(&self) -> Vec<PeerReport> {
+        let newest = self.peers.iter().filter_map(|peer| peer.position).max().unwrap_or_default();
+        let report = |peer: &Peer| PeerReport {
+            host: peer.host.clone(),
+            role: peer.role.as_str().to_owned(),
+            ready: peer.is_ready,
+            lag_bytes: peer.position.map(|position| newest - position),
+        };
+        self.peers.iter().map(report).collect()
     }
 
     pub(crate) fn ready_peers(&self) -> usize {

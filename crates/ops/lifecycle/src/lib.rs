@@ -49,11 +49,12 @@ pub mod patch_api;
 mod plan;
 mod presence;
 mod report;
+mod requests;
 mod roster;
 mod view;
 
 pub use driver::drive;
 pub use lifecycle::{Lifecycle, LifecycleError};
-pub use plan::Removal;
 pub use report::Report;
+pub use requests::check_removal;
 pub use roster::{Outcome, Patch, Progress, Roster};

@@ -18,8 +18,9 @@ use futures_util::future::join_all;
 
 use crate::database::{self, Database, POSTGRES, Peer};
 use crate::inventory::{Records, is_lasting};
+use crate::plan::Removal;
 use crate::view::{Host, Job, Process, View};
-use crate::{Removal, Roster, plan};
+use crate::{Roster, plan};
 
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the handover of a database, with which a drain begins.
@@ -106,7 +107,7 @@ impl Lifecycle {
     }
 
     /// Returns the consequences of removing a host now.
-    pub async fn removal(&self, host: &str) -> Result<Removal, LifecycleError> {
+    pub(crate) async fn removal(&self, host: &str) -> Result<Removal, LifecycleError> {
         let mut view = self.observe().await?;
         self.assign_roles(&mut view.inventory).await?;
         Ok(plan::removal(&view, host))

@@ -56,18 +56,18 @@ pub(crate) struct Step {
 
 /// The consequences of a host's removal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removal {
-    pub is_running: bool,
+pub(crate) struct Removal {
+    pub(crate) is_running: bool,
     /// Why a running host cannot be removed yet.
-    pub obstacle: Option<String>,
+    pub(crate) obstacle: Option<String>,
     /// Why the other hosts cannot do without this one.
-    pub shortage: Option<String>,
+    pub(crate) shortage: Option<String>,
     /// One line for each volume and database whose data, or newest data, no other host has.
-    pub losses: Vec<String>,
+    pub(crate) losses: Vec<String>,
     /// The host stores the newest good copy of some volume or database.
-    pub has_newest_backups: bool,
+    pub(crate) has_newest_backups: bool,
     /// The other hosts that respond.
-    pub remaining_hosts: usize,
+    pub(crate) remaining_hosts: usize,
 }
 
 impl Step {

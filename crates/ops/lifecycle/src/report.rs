@@ -4,6 +4,7 @@ mod advice;
 mod metrics;
 mod records;
 mod render;
+mod servers;
 mod tasks;
 
 use chrono::{DateTime, Utc};
@@ -14,7 +15,7 @@ use flynn_types::database::DatabaseUsage;
 use flynn_types::engine::{DATABASES, Directory};
 use flynn_types::error::with_causes;
 use flynn_types::notification::Topic;
-use flynn_types::report::Warning;
+use flynn_types::report::{PeerReport, Warning};
 use flynn_types::roster::Absence;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -35,7 +36,7 @@ pub struct Report {
     is_complete: bool,
     hosts: Vec<HostRow>,
     desired_peers: usize,
-    peers: Vec<PeerRow>,
+    peers: Vec<PeerReport>,
     /// Only those that end soon.
     certificates: Vec<CertificateRow>,
     last_backup: Option<DateTime<Utc>>,
@@ -59,14 +60,6 @@ struct HostRow {
     state: &'static str,
     version: Option<String>,
     disk_used_percent: Option<u8>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct PeerRow {
-    host: String,
-    role: &'static str,
-    ready: bool,
-    lag_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -210,16 +203,7 @@ impl Report {
     }
 
     fn add_peers(&mut self, database: &Database) {
-        let newest = database.peers.iter().filter_map(|peer| peer.position).max().unwrap_or_default();
         self.desired_peers = database.desired_peers;
-        for peer in &database.peers {
-            let lag_bytes = peer.position.map(|position| newest - position);
-            self.peers.push(PeerRow {
-                host: peer.host.clone(),
-                role: peer.role.as_str(),
-                ready: peer.is_ready,
-                lag_bytes,
-            });
-        }
+        self.peers = database.peer_reports();
     }
 }

@@ -34,7 +34,7 @@ pub async fn prune_releases(cluster: Cluster, store: Store, own_host: String) {
 }
 
 async fn prune(cluster: &Cluster, store: &Store, own_host: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let state = State::document(cluster).read().await?.map(|revision| revision.value).unwrap_or_default();
+    let state = State::read(cluster).await?;
     let Some(obsolete) = obsolete_versions(&store.releases()?, &state, own_host) else { return Ok(()) };
     for version in obsolete {
         store.remove_release(version).await?;

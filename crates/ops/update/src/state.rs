@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use flynn_cluster_client::{Cluster, UPDATE_SERVICE};
-use flynn_discoverd_client::Document;
+use flynn_discoverd_client::{DiscoverdError, Document};
 use flynn_reconciler::Checkpoint;
 use flynn_release::Version;
+use flynn_types::error::with_causes;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +66,32 @@ impl Update {
 impl State {
     pub fn document(cluster: &Cluster) -> Document<Self> {
         cluster.discoverd.document(UPDATE_SERVICE)
+    }
+
+    pub async fn read(cluster: &Cluster) -> Result<Self, DiscoverdError> {
+        Ok(Self::document(cluster).read().await?.map(|revision| revision.value).unwrap_or_default())
+    }
+
+    /// Returns whether a host or a system app lacks this version. The error is the reason why the update must not start.
+    pub async fn needs_update(&self, cluster: &Cluster, version: Version, moves_pins: bool) -> Result<bool, String> {
+        let mut is_current = self.completed == Some(version);
+        for (id, host) in cluster.releases().await.map_err(|err| with_causes(&err))? {
+            let host = host.map_err(|reason| format!("host {id}: {reason}"))?;
+            if !host.running.is_some_and(|running| host.downloaded.contains(&running)) {
+                return Err(format!("host {id} runs no downloaded release to return to: update it step by step"));
+            }
+            if let Some(pinned) = host.pinned.filter(|pinned| *pinned != version && !moves_pins) {
+                return Err(format!(
+                    "host {id} is pinned to {pinned}: flynn-host update --version {version} moves the pin"
+                ));
+            }
+            is_current &= host.running == Some(version) && host.installed == Some(version);
+        }
+
+        match self.completed.filter(|completed| *completed > version) {
+            Some(completed) => Err(format!("the cluster runs {completed}, whose data {version} may be unable to read")),
+            None => Ok(!is_current),
+        }
     }
 
     pub fn running(&self) -> Option<&Update> {

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use chrono::{DateTime, Utc};
 use flynn_cluster_client::HostReleases;
 use flynn_durable::{AtomicFile, sync_parent};
-use flynn_release::manifest::{LINUX_CLIENT, layer_target, program_target};
+use flynn_release::manifest::{DEFAULT_CHANNEL, LINUX_CLIENT, layer_target, program_target};
 use flynn_release::{Manifest, ReleaseError, Repository, Source, Stamp, Target, Trust, Version};
 use flynn_types::image::Artifact;
 
@@ -72,6 +72,15 @@ impl Store {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(err) => Err(ReleaseError::file("read", &path)(err)),
         }
+    }
+
+    /// Returns the URL or the directory from which this host updates, unless the operator names another.
+    pub fn repository(&self) -> Result<Option<String>, ReleaseError> {
+        Ok(self.setting("repository.txt")?.or_else(|| Stamp::own()?.url.clone()))
+    }
+
+    pub fn channel(&self) -> Result<String, ReleaseError> {
+        Ok(self.setting("channel.txt")?.unwrap_or_else(|| DEFAULT_CHANNEL.to_owned()))
     }
 
     pub fn pinned(&self) -> Result<Option<Version>, ReleaseError> {

@@ -113,6 +113,7 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
         flynn_host::rules(),
         flynn_update::api::rules(),
         flynn_lifecycle::patch_api::rules(),
+        flynn_maintenance::rules(),
         flynn_membership::api::rules(),
         flynn_recovery::api::rules(),
     ];

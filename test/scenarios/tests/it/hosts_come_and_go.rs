@@ -9,6 +9,7 @@ use flynn_scenarios::{
     CHANGE_TIMEOUT, Node, Platform, User, block_on, busybox, server, subnets, under_load, while_writing,
 };
 use flynn_types::controller::{App, JobState, Release};
+use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -223,10 +224,49 @@ impl Operator<'_> {
         started.unwrap();
     }
 
-    /// Removes a host with a database peer from a cluster of four. Returns the output of the drain.
-    fn a_host_is_drained_and_removed(&self, host: Host<'_>) -> String {
-        let output = self.run(&format!("flynn-host drain {}", host.id()));
-        self.run(&format!("flynn-host remove {}", host.id()));
+    /// Removes a host with a database peer from a cluster of four.
+    fn a_host_is_drained_and_removed(&self, host: Host<'_>) {
+        self.run(&format!("flynn-host drain {0}; flynn-host remove {0}", host.id()));
+        self.wait_until_gone(host);
+    }
+
+    /// Does what the dashboard does. The host has been drained, so nothing has to move again.
+    fn an_administrator_patches_and_removes(&self, host: Host<'_>) {
+        let id = host.id();
+        let call = |method, path: &str, body| self.platform.call(method, path, body);
+        let wait_until_done = |pointer: &str| {
+            let progress = wait_until(CHANGE_TIMEOUT, pointer, || {
+                let progress = call(Method::GET, "/cluster/maintenance", Value::Null).map_err(|err| err.to_string())?;
+                progress.pointer(pointer).filter(|it| it["state"] == "done").map(drop).ok_or(progress.to_string())
+            });
+            progress.unwrap();
+        };
+        let (drain, removal) = (format!("/hosts/{id}/drain"), format!("/hosts/{id}/removal"));
+
+        let servers = call(Method::GET, "/cluster/databases", Value::Null).unwrap();
+        assert!(servers[0]["is_platform"] == true && servers[1]["provider"] == "redis", "{servers}");
+        let refusal = call(Method::POST, "/cluster/patch", json!({})).unwrap_err().to_string();
+        assert_contains(&refusal, &[&format!("{id} drains")]);
+
+        call(Method::DELETE, &drain, Value::Null).unwrap();
+        assert_contains(
+            &call(Method::POST, &removal, json!({"force": true})).unwrap_err().to_string(),
+            &["not drained"],
+        );
+        wait_until(CHANGE_TIMEOUT, "the patch starts", || call(Method::POST, "/cluster/patch", json!({"hosts": [id]})))
+            .unwrap();
+        wait_until_done("/patch");
+
+        call(Method::POST, &drain, Value::Null).unwrap();
+        wait_until_done(&format!("/drains/{id}"));
+        let preview = call(Method::GET, &removal, Value::Null).unwrap();
+        call(Method::POST, &removal, json!({"accepted_losses": preview["losses"]})).unwrap();
+        wait_until_done(&format!("/removals/{id}"));
+        assert_contains(&self.run("flynn audit"), &[&format!("Drain the host {id}"), &format!("Remove the host {id}")]);
+        self.wait_until_gone(host);
+    }
+
+    fn wait_until_gone(&self, host: Host<'_>) {
         wait_until_retired(host);
         let counts = wait_until(CHANGE_TIMEOUT, "three hosts have a vote and a subnet", || {
             let node = Node::of(self.host(0));
@@ -234,7 +274,6 @@ impl Operator<'_> {
             if counts == (3, 3) { Ok(()) } else { Err(counts) }
         });
         counts.unwrap();
-        output
     }
 }
 
@@ -305,8 +344,9 @@ fn a_single_host_grows_to_four_and_one_is_drained_and_removed_without_a_failed_r
             let host = operator.host_with_peer();
             let cache = operator.leave_data_on(host);
 
-            let output = operator.a_host_is_drained_and_removed(host);
+            let output = operator.run(&format!("flynn-host drain {}", host.id()));
             assert_contains(&output, &["archive.web has moved to host4"]);
+            operator.an_administrator_patches_and_removes(host);
             operator.wait_for_cache(&cache, |host| host == "host4");
             writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
         })

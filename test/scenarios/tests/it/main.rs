@@ -51,6 +51,7 @@ mod images_are_pushed;
 mod jobs_have_their_own_users;
 mod keys_are_rotated;
 mod newcomers_use_the_dashboard;
+mod one_command_makes_a_cluster;
 mod one_host_runs_jobs;
 mod operators_make_mistakes;
 mod platforms_deploy_themselves;

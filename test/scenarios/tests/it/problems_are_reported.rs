@@ -91,7 +91,9 @@ mod slow {
             expect_messages(&shop, &expected);
         };
 
-        causes("flynn create shop", "There is no backup from the last 2 days");
+        let age = "flynn -a controller pg psql -- -c \"UPDATE apps SET created_at = now() - interval '3 days'\"";
+        shop.run(&format!("flynn create shop; {age}"));
+        causes("flynn backup configure --schedule off", "There is no backup from the last 2 days");
         causes("git push flynn main", "The last deploy of shop failed");
         causes("flynn deploy example static", "-The last deploy of shop failed");
         causes("flynn cron add @yearly false; flynn cron run 1", "The scheduled job 1 of shop failed");

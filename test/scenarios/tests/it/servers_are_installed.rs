@@ -118,17 +118,13 @@ fn old_releases_are_deleted(servers: &Servers, app: &Repository<'_>) {
     assert_contains(&app.run("flynn-host status"), &["Release signed until: 20"]);
 }
 
-#[test]
-fn an_installed_host_refuses_strangers_until_they_are_allowed() {
-    let servers = Servers::boot(2).unwrap();
-    servers.release(FIRST).unwrap();
-    servers.install(0, FIRST).unwrap();
+/// A story of `one_command_makes_a_cluster`. The first server runs Flynn, and the second does not.
+pub(crate) fn an_installed_host_refuses_strangers_until_they_are_allowed(servers: &Servers) {
     let (host, neighbour) = (servers.platform.cluster.host(0), servers.platform.cluster.host(1));
     // An address for documentation, which exists only in the neighbour's network namespace.
     let public = "203.0.113.7";
     servers.run(1, &format!("ip address add {public}/32 dev lo")).unwrap();
     servers.run(0, &format!("ip route add {public} via {}", neighbour.ip())).unwrap();
-    host.start_daemon().unwrap();
     let reaches = |source: &str| {
         ["1111/ping", "1113/host/status"].map(|path| {
             let line = format!("curl --silent --fail --max-time 5 --interface {source} http://{}:{path}", host.ip());
@@ -146,5 +142,5 @@ fn an_installed_host_refuses_strangers_until_they_are_allowed() {
     wait_for(false);
     servers.run(0, "nft flush ruleset").unwrap();
     wait_for(false);
-    servers.platform.cluster.down().unwrap();
+    servers.run(1, &format!("ip address delete {public}/32 dev lo")).unwrap();
 }

@@ -13,6 +13,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Err(Failure::new("missing <key>: give the cluster's key after its domain, or a token in FLYNN_TOKEN"));
     }
     let cluster = cluster(arguments);
+    context::address(&cluster)?;
     let mut config = context.config()?;
     config.add(cluster.clone(), arguments.has("--force"))?;
     let is_default = arguments.has("--default") || config.clusters.len() == 1;
@@ -48,6 +49,7 @@ fn cluster(arguments: &Arguments) -> Cluster {
         tls_pin: value("--tls-pin").to_owned(),
         controller_url: format!("https://controller.{domain}"),
         image_url: url("--image-url", "images"),
+        address: value("--address").to_owned(),
         dashboard_url: value("--dashboard-url").to_owned(),
         ..Cluster::default()
     };

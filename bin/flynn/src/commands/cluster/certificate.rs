@@ -6,12 +6,14 @@ use flynn_catalogue::Catalogue;
 use flynn_controller_client::Client;
 use flynn_types::controller::TlsCert;
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::setup::address_of_domain;
 use tokio::time::Instant;
 
 use super::{git, pin};
 use crate::commands::route::certificate;
 use crate::context::{self, Context};
 use crate::failure::Failure;
+use crate::local::Cluster;
 use crate::usage::Arguments;
 use crate::{deploy, output, text_file};
 
@@ -40,7 +42,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         }
         git::remove_config(context, &cluster);
         git::set_up(context, &cluster, &new.ca_cert)?;
-        wait_until_served(&cluster.controller_url, &new.pin).await?;
+        wait_until_served(&cluster, &new.pin).await?;
         output::print_line("restarting the controller")?;
         let controller = context::controller(&cluster).await?;
         deploy::change_env(&controller, "controller", |env| drop(env.insert("CA_CERT".into(), new.ca_cert))).await?;
@@ -56,7 +58,9 @@ fn choose(arguments: &Arguments, domain: &str) -> Result<TlsCert, Failure> {
     let failed = |err: flynn_certificate::CertificateError| Failure::new(err.to_string());
     let Some((cert, key)) = certificate::read_files(arguments.value("--tls-cert"), arguments.value("--tls-key"))?
     else {
-        return flynn_certificate::issue(&[domain.to_owned(), format!("*.{domain}")]).map_err(failed);
+        let mut names = vec![domain.to_owned(), format!("*.{domain}")];
+        names.extend(address_of_domain(domain).map(|address| address.to_string()));
+        return flynn_certificate::issue(&names).map_err(failed);
     };
     let read = |path| text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")));
     let ca_cert = arguments.value("--ca-cert").map(read).transpose()?.unwrap_or_default();
@@ -65,7 +69,11 @@ fn choose(arguments: &Arguments, domain: &str) -> Result<TlsCert, Failure> {
 
 /// Returns the routes with their apps. Those of the controller are last: the client's pin fails once they have changed.
 async fn routes_to_change(controller: &Client, old: &str, domain: &str) -> Result<Vec<(String, Route)>, Failure> {
-    let is_in_domain = |route: &Route| route.domain.split_once('.').is_some_and(|(_, rest)| rest == domain);
+    // Until a cluster has its own domain, its dashboard is at the bare address, and clients have one pin for both.
+    let address = address_of_domain(domain).map(|address| address.to_string());
+    let is_in_domain = |route: &Route| {
+        route.domain.split_once('.').is_some_and(|(_, rest)| rest == domain) || address.as_ref() == Some(&route.domain)
+    };
     let can_change = |route: &Route| {
         route.kind == RouteKind::Http && route.managed_certificate_domain.is_empty() && is_in_domain(route)
     };
@@ -83,11 +91,11 @@ async fn routes_to_change(controller: &Client, old: &str, domain: &str) -> Resul
     Ok(routes)
 }
 
-async fn wait_until_served(url: &str, expected: &str) -> Result<(), Failure> {
+async fn wait_until_served(cluster: &Cluster, expected: &str) -> Result<(), Failure> {
     let deadline = Instant::now() + ROUTER_TIMEOUT;
-    while pin::of(&pin::fetch_certificate(url).await?) != expected {
+    while pin::of(&pin::fetch_certificate(cluster).await?) != expected {
         if Instant::now() > deadline {
-            let text = format!("{url} does not serve the new certificate");
+            let text = format!("{} does not serve the new certificate", cluster.controller_url);
             return Err(Failure::new(text).hint("does a load balancer in front of the cluster have its own?"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

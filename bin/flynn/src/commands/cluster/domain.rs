@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent};
+use flynn_types::setup::address_of_domain;
 
 use super::git;
 use crate::context::Context;
@@ -40,20 +41,31 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             *url = format!("{prefix}{domain}");
         }
     }
-    if !changed.oauth_trust.is_empty() && changed.oauth_url.contains(&format!("dashboard.{old}/")) {
-        changed.oauth_url =
-            changed.oauth_url.replacen(&format!("dashboard.{old}/"), &format!("dashboard.{domain}/"), 1);
+    let former_address = std::mem::take(&mut changed.address);
+    let new_address = address_of_domain(domain).filter(|_| !former_address.is_empty());
+    changed.address = new_address.map(|address| address.to_string()).unwrap_or_default();
+
+    let new_site = new_address.map_or_else(|| format!("dashboard.{domain}"), |address| address.to_string());
+    let former_sites = [format!("//dashboard.{old}/"), format!("//{former_address}/")];
+    if let Some(site) = former_sites.iter().find(|site| changed.oauth_url.contains(*site))
+        && !changed.oauth_trust.is_empty()
+    {
+        changed.oauth_url = changed.oauth_url.replacen(site, &format!("//{new_site}/"), 1);
         output::message("People now log in at the new domain. Run `flynn login` again.");
     }
-    let certificate = migrated.tls_cert.unwrap_or_default();
-    if !changed.tls_pin.is_empty() {
-        changed.tls_pin = certificate.pin;
-    }
+
+    // A client without a pin trusts the authorities of its system, and so must its git.
+    let certificate = migrated.tls_cert.filter(|_| !changed.tls_pin.is_empty()).unwrap_or_default();
+    changed.tls_pin = certificate.pin;
+
     // Save first: the client cannot reach the cluster with the old URLs any more.
     context.save_cluster(&changed)?;
     if !cluster.git_url.is_empty() {
         git::remove_config(context, &cluster);
         git::set_up(context, &changed, &certificate.ca_cert)?;
+    }
+    if changed.git_url != cluster.git_url {
+        git::redirect_remotes(context, &cluster.git_url, &changed.git_url)?;
     }
     output::print_line("Updated local CLI configuration")
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::context::Context;
+use crate::context::{self, Context};
 use crate::failure::Failure;
 use crate::local::Cluster;
 
@@ -39,8 +39,31 @@ pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, ca_cert:
     if has_ca_cert {
         set(format!("http.{url}.sslCAInfo"), &path.to_string_lossy().replace('\\', "/"))?;
     }
+    if let Some(address) = context::address(cluster)?
+        && let Ok(parsed) = url::Url::parse(url)
+    {
+        // Git before 2.37 ignores this, and asks DNS.
+        let (host, port) = (parsed.host_str().unwrap_or_default(), parsed.port_or_known_default().unwrap_or_default());
+        set(format!("http.{url}.curloptResolve"), &format!("{host}:{port}:{address}"))?;
+    }
     context.git.erase_credentials(url);
     set(format!("credential.{url}.helper"), &helper()?)
+}
+
+/// Leads the remotes that repositories have for a cluster's former URLs to its new one.
+pub(super) fn redirect_remotes(context: &Context, old_url: &str, new_url: &str) -> Result<(), Failure> {
+    let (old_section, new_key) = (format!("url.{old_url}/"), format!("url.{new_url}/.insteadOf"));
+
+    // Git follows only one such rule, so those of earlier moves must lead to the new URL too.
+    let earlier =
+        context.git.run(["config", "--global", "--get-all", &format!("{old_section}.insteadOf")]).unwrap_or_default();
+    let _ = context.git.run(["config", "--global", "--remove-section", &old_section]); // there is none after the first move
+
+    let old_prefix = format!("{old_url}/");
+    for prefix in earlier.lines().chain([old_prefix.as_str()]).filter(|prefix| *prefix != format!("{new_url}/")) {
+        context.git.run(["config", "--global", "--add", &new_key, prefix])?;
+    }
+    Ok(())
 }
 
 /// Returns the credential helper command.
@@ -66,4 +89,9 @@ pub(super) fn remove_config(context: &Context, cluster: &Cluster) {
         let _ = context.git.run(["config", "--global", "--remove-section", &section]);
     }
     context.git.erase_credentials(&cluster.git_url);
+}
+
+/// Undoes [`redirect_remotes`]. Most clusters have no such setting.
+pub(super) fn remove_redirects(context: &Context, cluster: &Cluster) {
+    let _ = context.git.run(["config", "--global", "--remove-section", &format!("url.{}/", cluster.git_url)]);
 }

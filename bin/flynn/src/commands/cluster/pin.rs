@@ -8,12 +8,12 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::git;
 use crate::context::{self, Context, Timeouts};
 use crate::failure::Failure;
+use crate::local::Cluster;
 use crate::output;
 
 pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
     let name = &context.cluster()?.name;
-    let url = &context.cluster()?.controller_url;
-    let pin = if clear { String::new() } else { current(url).await? };
+    let pin = if clear { String::new() } else { current(context.cluster()?).await? };
     let mut config = context.config()?;
     let Some(cluster) = config.clusters.iter_mut().find(|cluster| cluster.name == *name) else { return Ok(()) };
     let before = std::mem::replace(&mut cluster.tls_pin, pin.clone());
@@ -26,23 +26,34 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
         (true, false) => format!("Set TLS pin for cluster {name:?}."),
         (false, false) => format!("Updated TLS pin for cluster {name:?}."),
     };
+    let has_new_login = clear && move_login_to_domain(cluster);
     let changed = cluster.clone();
-    if before != pin {
+    if before != pin || has_new_login {
         context.save(&config)?;
     }
     output::message(&message);
-    if !clear && !changed.git_url.is_empty() {
+    if has_new_login {
+        output::message("People now log in at the cluster's domain. Run `flynn login` again.");
+    }
+    if !changed.git_url.is_empty() && (!clear || !before.is_empty()) {
         // Git verifies the certificate by its CA, which may have changed too.
-        let ca_cert = context::controller(&changed).await?.ca_cert().await?;
+        let ca_cert = if clear { String::new() } else { context::controller(&changed).await?.ca_cert().await? };
         git::remove_config(context, &changed);
         git::set_up(context, &changed, &ca_cert)?;
     }
     Ok(())
 }
 
+/// No public authority has signed the certificate at a bare address. Returns whether the login was there.
+fn move_login_to_domain(cluster: &mut Cluster) -> bool {
+    let Some(domain) = cluster.controller_url.strip_prefix("https://controller.") else { return false };
+    let moved = cluster.oauth_url.replacen(&format!("//{}/", cluster.address), &format!("//dashboard.{domain}/"), 1);
+    std::mem::replace(&mut cluster.oauth_url, moved) != cluster.oauth_url
+}
+
 /// Returns the pin of the cluster's current certificate, and prints its details for the user to check.
-async fn current(url: &str) -> Result<String, Failure> {
-    let certificate = fetch_certificate(url).await?;
+async fn current(cluster: &Cluster) -> Result<String, Failure> {
+    let certificate = fetch_certificate(cluster).await?;
     let pin = of(&certificate);
     if let Ok((_, parsed)) = X509Certificate::from_der(&certificate) {
         let until = chrono::DateTime::from_timestamp(parsed.validity().not_after.timestamp(), 0).unwrap_or_default();
@@ -57,13 +68,34 @@ async fn current(url: &str) -> Result<String, Failure> {
     Ok(pin)
 }
 
-/// Returns the certificate that a server presents, in DER, without verifying it.
-pub(super) async fn fetch_certificate(url: &str) -> Result<Vec<u8>, Failure> {
+/// Returns the certificate that the cluster's API presents, in DER, without verifying it.
+pub(super) async fn fetch_certificate(cluster: &Cluster) -> Result<Vec<u8>, Failure> {
+    let (url, address) = (cluster.controller_url.as_str(), context::address(cluster)?);
     let limit = Timeouts::from_env()?.response;
-    let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;
+    let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_at(url, address)).await;
     Ok(certificate.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })??)
 }
 
 pub(super) fn of(certificate: &[u8]) -> String {
     base64::prelude::BASE64_STANDARD.encode(Sha256::digest(certificate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_without_a_pin_logs_in_at_the_domain_instead_of_the_address() {
+        let mut cluster = Cluster {
+            controller_url: "https://controller.192-0-2-1.sslip.io".into(),
+            address: "192.0.2.1".into(),
+            oauth_url: "https://192.0.2.1/.well-known/oauth-authorization-server".into(),
+            ..Cluster::default()
+        };
+
+        assert!(move_login_to_domain(&mut cluster));
+
+        assert_eq!(cluster.oauth_url, "https://dashboard.192-0-2-1.sslip.io/.well-known/oauth-authorization-server");
+        assert!(!move_login_to_domain(&mut cluster));
+    }
 }

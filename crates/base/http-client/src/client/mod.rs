@@ -13,6 +13,7 @@ mod streams;
 mod trust;
 mod upload;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ pub use follow::{Follow, Followed};
 pub use hijacked::Hijacked;
 pub use resolver::Addresses;
 pub use streams::{ByteStream, Download};
-pub use trust::{AnyCertificate, certificate_of};
+pub use trust::{AnyCertificate, certificate_at, certificate_of};
 
 /// The default timeout for response headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -106,6 +107,12 @@ impl Client {
     /// Like [`Client::new`], trusting only the certificate with this SHA-256, regardless of its names and issuer.
     pub fn with_pin(base: &str, pin: [u8; 32]) -> Self {
         Self::with_connector(base, Connector::new(Resolver::default(), Trust::Pin(pin)))
+    }
+
+    /// Connects to this address whichever name `base` has. With a pin it is like [`Client::with_pin`], else like [`Client::new`].
+    pub fn at_address(base: &str, address: IpAddr, pin: Option<[u8; 32]>) -> Self {
+        let trust = pin.map_or_else(|| Trust::System(Arc::default()), Trust::Pin);
+        Self::with_connector(base, Connector::new(Resolver::fixed(base, address), trust))
     }
 
     /// Like [`Client::new`], with a custom resolver. The system's resolver is used if `lookup` returns `None`.

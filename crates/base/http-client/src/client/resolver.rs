@@ -40,6 +40,15 @@ impl Resolver {
         Self { lookup: Some(Arc::new(lookup)) }
     }
 
+    /// Resolves the host of `url` to this address. A redirect to another host needs DNS as usual.
+    pub(super) fn fixed(url: &str, address: IpAddr) -> Self {
+        let host = url::Url::parse(url).ok().and_then(|url| url.host_str().map(str::to_owned));
+        Self::with(move |name| {
+            let found: Addresses = Box::pin(std::future::ready(Ok(vec![SocketAddr::new(address, 0)])));
+            (host.as_deref() == Some(name)).then_some(found)
+        })
+    }
+
     /// Returns the addresses of a URL's host. The URL's port takes precedence over ports from the lookup.
     pub(super) async fn addresses(&self, host: &str, port: Option<u16>, is_https: bool) -> io::Result<Vec<SocketAddr>> {
         let default_port = if is_https { 443 } else { 80 };

@@ -1,6 +1,7 @@
 //! Which servers are trusted.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -89,6 +90,15 @@ impl TlsRejection {
 /// # Errors
 /// Fails if the connection or the TLS handshake fails.
 pub async fn certificate_of(url: &str) -> Result<Vec<u8>, ClientError> {
+    certificate_at(url, None).await
+}
+
+/// Like [`certificate_of`]. An address takes the place of DNS.
+///
+/// # Errors
+/// Fails if the connection or the TLS handshake fails.
+pub async fn certificate_at(url: &str, address: Option<IpAddr>) -> Result<Vec<u8>, ClientError> {
+    let resolver = address.map_or_else(Resolver::default, |address| Resolver::fixed(url, address));
     let invalid = || ClientError::Url(url.to_owned());
     let parsed = url::Url::parse(url).map_err(|_| invalid())?;
     let (host, port) = parsed.host_str().zip(parsed.port_or_known_default()).ok_or_else(invalid)?;
@@ -96,7 +106,7 @@ pub async fn certificate_of(url: &str) -> Result<Vec<u8>, ClientError> {
     let handshake = async {
         let to_error = |err: rustls::Error| io::Error::other(err);
         let config = Trust::Pin([0; 32]).configuration().map_err(to_error)?;
-        let addresses = Resolver::default().addresses(host.trim_matches(['[', ']']), Some(port), true).await?;
+        let addresses = resolver.addresses(host.trim_matches(['[', ']']), Some(port), true).await?;
         let stream = super::dial::connect(addresses).await?;
         TlsConnector::from(config).connect(name, stream).await
     };

@@ -12,7 +12,7 @@ use chrono::Utc;
 use flynn_archive::{Key, parts};
 use flynn_backup_plan::copies::BackupLocation;
 use flynn_core::auth::{Authorized, Permission};
-use flynn_core::{ApiState, formations};
+use flynn_core::{ApiState, audit, formations};
 use flynn_destination::Bucket;
 use flynn_destination::streams::{self, Chunks};
 use flynn_endpoints::{Endpoints, Input, QueryInput};
@@ -24,6 +24,7 @@ use flynn_types::backup::{
     StoredBackup, TimeRange,
 };
 use flynn_types::controller::Resource;
+use flynn_types::setup::BackupKey;
 use futures_util::{FutureExt as _, StreamExt as _};
 use sqlx::PgConnection;
 
@@ -48,6 +49,7 @@ pub(super) fn endpoints() -> Endpoints {
         .put("/backup-settings", Permission::Cluster, "Change the settings of backups", configure)
         .query::<SettingsOptions>()
         .request::<BackupSettings>()
+        .post("/backup-keys", Permission::Cluster, "Make a key for a destination, without storing it", new_key)
         .delete("/held-formations", Permission::Cluster, "Start the apps of a restored cluster", start_held_formations)
         .get(
             "/apps/{app}/resources/{id}/restorable-times",
@@ -223,4 +225,10 @@ async fn archive_gaps(
     let sql = &mut *api.sql().await?;
     let resource = resource_of_app(sql, &app.id, &id).await?;
     source::archive_gaps(sql, &resource).await.map(Json)
+}
+
+/// A browser cannot make a key of age by itself.
+async fn new_key() -> Result<Json<BackupKey>> {
+    audit::describe("Make a key for a backup destination".to_owned());
+    Ok(Json(BackupKey { line: Key::generate().to_string() }))
 }

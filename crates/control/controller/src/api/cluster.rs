@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use flynn_core::auth::{Authorized, Permission};
 use flynn_core::hosts::{self, Host, host_error};
-use flynn_core::{ApiState, domain};
+use flynn_core::{ApiState, audit, domain};
 use flynn_database::tasks::{Start, Task};
 use flynn_endpoints::{Endpoints, Input};
 use flynn_http::ClientError;
@@ -14,6 +14,7 @@ use flynn_store as store;
 use flynn_store::{Change, Error, NewEvent, ReleaseUuid, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
+use flynn_types::error::ApiError;
 use flynn_types::host::{HostStats, metadata};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -58,6 +59,16 @@ async fn migrate_domain(
         return Err(invalid("domain", "must be a name in DNS, in ASCII and lower case"));
     }
     let mut change = api.change().await?;
+    // Two migrations would undo each other's deployments. This lock keeps two requests apart.
+    store::route::lock_all(change.sql()).await?;
+    if let Some(running) = store::cluster::running_migration(change.sql(), current).await? {
+        if running.domain == input.domain {
+            return Ok(Json(running));
+        }
+        return Err(ApiError::conflict(format!("the cluster is still moving to {}", running.domain)).into());
+    }
+
+    audit::describe(format!("Move the cluster to the domain {}", input.domain));
     let old_tls_cert = router_certificate(&mut change, &api.config.ca_cert).await?;
     let stored = store::cluster::insert_migration(change.sql(), &DomainMigration { old_tls_cert, ..input }).await?;
     let data = DomainMigrationEvent { domain_migration: Some(stored.clone()), error: String::new() };

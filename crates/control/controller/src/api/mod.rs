@@ -13,6 +13,7 @@ mod formation;
 mod history;
 mod inventory;
 mod job;
+mod maintenance;
 mod managed_certificate;
 mod network;
 mod operation;
@@ -22,6 +23,7 @@ mod release;
 mod resource;
 mod route;
 mod schedule;
+mod setup;
 mod sink;
 mod status;
 mod volume;
@@ -61,6 +63,7 @@ pub fn endpoints() -> Endpoints {
         .merge(history::endpoints())
         .merge(inventory::endpoints())
         .merge(schedule::endpoints())
+        .merge(maintenance::endpoints())
         .merge(managed_certificate::endpoints())
         .merge(network::endpoints())
         .merge(operation::endpoints())
@@ -69,12 +72,15 @@ pub fn endpoints() -> Endpoints {
         .merge(release::endpoints())
         .merge(resource::endpoints())
         .merge(route::endpoints())
+        .merge(crate::scale_out::endpoints())
+        .merge(setup::endpoints())
         .merge(sink::endpoints())
         .merge(status::endpoints())
         .merge(volume::endpoints())
         .merge(worker::endpoints())
         .merge(flynn_backups::endpoints())
         .merge(flynn_builds::endpoints())
+        .merge(flynn_dns_zones::endpoints())
         .merge(flynn_instances::endpoints())
         .merge(flynn_monitoring::endpoints())
         .merge(flynn_notifications::endpoints())

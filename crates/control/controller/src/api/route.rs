@@ -1,7 +1,7 @@
 //! Routes and their certificates.
 
 mod policy;
-mod status;
+pub(super) mod status;
 
 use axum::Json;
 use axum::extract::{Path, State};

@@ -88,20 +88,34 @@ pub(super) async fn replace_former_certificates(api: &ApiState, domain: &str, ce
     let is_former = |cert: &str| former.iter().any(|old| old.cert.trim() == cert.trim());
 
     let all = store::route::list(&mut *api.sql().await?, None).await?;
-    for mut route in all {
+    for route in all {
         let is_in_domain = replace_suffix(&route.domain, domain, domain).is_some();
         if !is_in_domain || !route.key_pair().is_some_and(|(cert, _)| is_former(cert)) {
             continue;
         }
         let Some(app) = app_of(api, &route).await? else { continue };
-
-        let id = route.id.clone();
-        route.tls_cert.clone_from(&certificate.cert);
-        route.tls_key.clone_from(&certificate.key);
-        let update = RouteUpdate { route, removes_certificate: false, sets_managed_domain: false };
-        routes::update(api, &Caller::cluster_key(), PlatformGuard::ENFORCED, &app, "http", &id, update).await?;
+        set_certificate(api, &app, route, certificate).await?;
     }
     Ok(())
+}
+
+/// Sets the new certificate on the dashboard's route at this address, where clients log in with the new pin.
+pub(super) async fn replace_certificate_at(api: &ApiState, address: &str, certificate: &TlsCert) -> Result<()> {
+    let all = store::route::list(&mut *api.sql().await?, None).await?;
+    for route in all.into_iter().filter(|route| route.domain == address) {
+        let Some(app) = app_of(api, &route).await?.filter(App::is_system) else { continue };
+        set_certificate(api, &app, route, certificate).await?;
+    }
+    Ok(())
+}
+
+async fn set_certificate(api: &ApiState, app: &App, mut route: Route, certificate: &TlsCert) -> Result<()> {
+    let id = route.id.clone();
+    route.tls_cert.clone_from(&certificate.cert);
+    route.tls_key.clone_from(&certificate.key);
+
+    let update = RouteUpdate { route, removes_certificate: false, sets_managed_domain: false };
+    routes::update(api, &Caller::cluster_key(), PlatformGuard::ENFORCED, app, "http", &id, update).await.map(drop)
 }
 
 pub(super) async fn add_routes(api: &ApiState, migration: &DomainMigration, certificate: &TlsCert) -> Result<()> {

@@ -27,7 +27,7 @@ pub(super) async fn check(
 ) -> Result<()> {
     let moves =
         route.kind == RouteKind::Http && old.is_none_or(|old| (&old.path, old.port) != (&route.path, route.port));
-    // Browsers send the cookies of a login to every port and path of its name.
+    // Browsers send the cookies of a login to every port and path of its name or address.
     if moves && !app.is_system() && own::is_served_at(api, sql, &route.domain).await? {
         return Err(forbidden(&format!("{} is the address at which people log in", route.domain)));
     }

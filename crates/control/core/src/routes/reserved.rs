@@ -7,12 +7,9 @@ use flynn_types::error::ApiError;
 use flynn_types::router::{Route, RouteKind};
 use sqlx::PgConnection;
 
+use crate::domain::is_within;
 use crate::state::ApiState;
 use crate::{audit, domain};
-
-fn is_within(name: &str, domain: &str) -> bool {
-    name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-}
 
 /// Returns a reservation that keeps the team from serving this name. The longest reservation of a name decides. Pure.
 fn obstacle<'a>(reservations: &'a [Reservation], name: &str, team: &str) -> Option<&'a Reservation> {

@@ -11,10 +11,12 @@ use flynn_types::controller::{
 };
 use flynn_types::database::DatabaseLimits;
 use flynn_types::image::Artifact;
+use flynn_types::maintenance::{NewPatch, NewRemoval, NewUpdate};
 use flynn_types::notification::{NewChannel, NotificationSettings};
 use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
 use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::setup::{DnsZone, PlatformCertificates};
 use flynn_types::source::{BuildProgress, HostKey, RepositorySettings, Source};
 use flynn_types::team::NewLimit;
 
@@ -278,6 +280,11 @@ bodies! {
         ("destination", Kind::Object(&[("url", URL), ("env", TEXT_MAP), ("key", LONG)])), ("writer", SHORT),
         ("at", TIME), ("resources", NAMES),
     ];
+    DnsZone: [], [("name", SHORT), ("provider", SHORT), ("env", TEXT_MAP), ("name_servers", NAMES)];
+    PlatformCertificates: [], [("contact_email", SHORT), ("directory_url", Kind::Text(512)), ("terms_of_service_agreed", BOOL)];
+    NewUpdate: [], [("version", SHORT)];
+    NewPatch: [], [("hosts", NAMES), ("reboot", BOOL)];
+    NewRemoval: [], [("force", BOOL), ("accepted_losses", TEXTS)];
     AccessRecords: [], [("rows", Kind::List(&Kind::Any))];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];
 }

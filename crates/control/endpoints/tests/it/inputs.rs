@@ -132,6 +132,11 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             "/notification-channels".into(),
             json!({ "kind": "slack", "target": "https://example.com" }),
         ),
+        ("put", "/dns-zones/{zone}", "/dns-zones/example.com".into(), json!({})),
+        ("put", "/cluster/certificates", "/cluster/certificates".into(), json!({})),
+        ("post", "/cluster/update", "/cluster/update".into(), json!({})),
+        ("post", "/cluster/patch", "/cluster/patch".into(), json!({})),
+        ("post", "/hosts/{host}/removal", "/hosts/h1/removal".into(), json!({})),
         ("post", "/log-replays", "/log-replays".into(), json!({})),
         ("put", "/backup-settings", "/backup-settings".into(), json!({})),
         ("put", "/notification-settings", "/notification-settings".into(), json!({})),
@@ -323,7 +328,12 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 34] = [
+const BODILESS: [&str; 39] = [
+    "/acme/records/{domain}/dns",
+    "/backup-keys",
+    "/cluster/join-command",
+    "/cluster/scale-out",
+    "/hosts/{host}/drain",
     "/apps/{app}/resources/{id}/read-only",
     "/apps/{app}/resources/{id}/rotate",
     "/teams/{team}/domains/{domain}",

@@ -85,8 +85,7 @@ async fn dispatch(
 ) -> Response {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).or(request.uri().host());
     let name = host.and_then(|host| host.split(':').next()).unwrap_or_default().trim_end_matches('.');
-    let Some(domain) = api.config.dashboard_domains().into_iter().find(|domain| domain.eq_ignore_ascii_case(name))
-    else {
+    let Some(domain) = api.config.dashboard_hosts().into_iter().find(|domain| domain.eq_ignore_ascii_case(name)) else {
         return next.run(request).await;
     };
     let origin = format!("https://{domain}");

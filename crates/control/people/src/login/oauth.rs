@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use flynn_core::{ApiState, audit};
+use flynn_core::{ApiState, audit, routes};
 use flynn_store as store;
 use flynn_store::token::{Kind, NewToken};
 use flynn_store::{Result, invalid};
@@ -98,7 +98,7 @@ pub(super) async fn authorize(
 pub(super) async fn token(State(api): State<ApiState>, body: Bytes) -> Result<Response> {
     let request = Parameters::of_form(&body);
     // The client sends the token to its audience, so this keeps tokens away from other servers.
-    if !["", &controller_url(&api)].contains(&request.get("audience").trim_end_matches('/')) {
+    if !is_own_audience(&api, request.get("audience").trim_end_matches('/')).await? {
         return Ok(refusal("invalid_target", &format!("this server issues tokens only for {}", controller_url(&api))));
     }
 
@@ -137,6 +137,15 @@ pub(super) async fn token(State(api): State<ApiState>, body: Bytes) -> Result<Re
         "nonce": nonce,
     });
     Ok(Json(issued).into_response())
+}
+
+/// Clients that have logged in before a move to another domain still use the API's former name.
+async fn is_own_audience(api: &ApiState, url: &str) -> Result<bool> {
+    if url.is_empty() || url == controller_url(api) {
+        return Ok(true);
+    }
+    let Some(domain) = url.strip_prefix("https://") else { return Ok(false) };
+    routes::is_api_domain(&mut *api.sql().await?, domain).await
 }
 
 /// Exchanges a code for a refresh token. Also returns the nonce, by which the client recognises its own login.

@@ -79,7 +79,9 @@ pub(super) async fn read(
     let login_command = match &user {
         Some(_) => {
             let pin = routes::cluster_pin(&api, sql).await?.map(|pin| format!("--tls-pin {pin} "));
-            format!("flynn login {}{origin}", pin.unwrap_or_default())
+            // After a move to a domain, the bare address has another certificate than the API.
+            let site = routes::dashboard::preferred(&api, sql).await?.map_or(origin, |host| format!("https://{host}"));
+            format!("flynn login {}{site}", pin.unwrap_or_default())
         }
         None => String::new(),
     };

@@ -151,3 +151,27 @@ async fn a_failed_migration_is_reported_and_retried_until_it_finishes() {
     wait_until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
     assert_eq!(events(&cluster, &id).await.len(), recorded);
 }
+
+#[tokio::test]
+async fn people_log_in_with_the_new_pin_after_a_move_to_another_wildcard_service() {
+    let (address, old, new) = ("192.0.2.1", "192-0-2-1.sslip.io", "192-0-2-1.nip.io");
+    let cluster = Cluster::start_with(|config| {
+        (config.default_route_domain, config.dashboard_address) = (old.into(), address.parse().ok());
+    })
+    .await;
+    let (_scheduler, _worker) = (Scheduler::start(&cluster), cluster.worker().await);
+    let certificate = flynn_certificate::issue(&[old.to_owned()]).expect("a certificate");
+    system_app(&cluster, "controller", &json!({ "DEFAULT_ROUTE_DOMAIN": old })).await;
+    system_app(&cluster, "router", &json!({ "TLSCERT": certificate.cert, "TLSKEY": certificate.key })).await;
+    let site = json!({ "type": "http", "service": "controller", "domain": address,
+        "certificate": { "cert": certificate.cert, "key": certificate.key } });
+    let _: Route = cluster.send(Method::POST, "/apps/controller/routes", &site).await;
+
+    let order = json!({ "old_domain": old, "domain": new });
+    let ordered: DomainMigration = cluster.send(Method::PUT, "/domain", &order).await;
+
+    let pinned = wait_until_migrated(&cluster, &ordered.id).await.tls_cert.expect("one was made");
+    let routes: Vec<Route> = cluster.get("/routes").await;
+    let site = routes.iter().find(|route| route.domain == address).expect("kept");
+    assert_eq!(site.certificate.as_ref().expect("with a certificate").cert.trim(), pinned.cert.trim());
+}

@@ -17,6 +17,8 @@ const URN: &str = "urn:ietf:params:acme:error:";
 pub(crate) enum OrderError {
     #[error("the authority could not verify {domain} by {kind}: {}", describe(problem))]
     Unverified { domain: Domain, kind: ChallengeKind, problem: Problem },
+    #[error("{domain} cannot be proven by DNS: {reason}")]
+    Dns { domain: Domain, reason: String },
     #[error("the authority offers {offered} to validate {domain}, but the routers support none of them")]
     NoChallenge { domain: Domain, offered: String },
     #[error("the authority refused to {what}: {}", describe(problem))]
@@ -66,7 +68,9 @@ impl OrderError {
             Self::Refused { .. } => {
                 ["badNonce", "rateLimited", "serverInternal", "orderNotReady"].iter().any(|name| self.is(name))
             }
-            Self::Unverified { .. } | Self::NoChallenge { .. } | Self::Chain(_) | Self::Key(_) => false,
+            Self::Unverified { .. } | Self::Dns { .. } | Self::NoChallenge { .. } | Self::Chain(_) | Self::Key(_) => {
+                false
+            }
         }
     }
 
@@ -77,6 +81,7 @@ impl OrderError {
     pub(crate) fn cause(&self, retry_after: Option<std::time::Duration>) -> Cause {
         let refused = match self {
             Self::Unverified { kind, .. } => Some(*kind),
+            Self::Dns { .. } => Some(ChallengeKind::Dns01),
             _ => None,
         };
         // A `Retry-After` from an unrelated response, such as a bad nonce, does not apply to the order.

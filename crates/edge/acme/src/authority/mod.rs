@@ -1,6 +1,7 @@
 //! The client of the certificate authority's ACME server (RFC 8555).
 
 mod account;
+mod dns;
 mod error;
 mod order;
 mod renewal;

@@ -15,7 +15,7 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tracing::debug;
 
 use super::account::account;
-use super::{OrderError, Transport};
+use super::{OrderError, Transport, dns};
 use crate::chain;
 use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
@@ -108,18 +108,16 @@ pub(crate) async fn finish(
     let mut order = account.order(open.url.clone()).await.map_err(context.failed("find the order"))?;
     let mut kind = open.challenge;
     if order.state().status == OrderStatus::Pending {
-        let responded = respond_to_challenges(context, &mut order, domain, open.challenge).await;
-        // A quick authority has failed the challenge by the time it responds, which looks like a refused request.
-        if matches!(responded, Err(OrderError::Refused { .. })) && order.refresh().await.is_ok() {
-            check_challenges(&mut order, domain, kind).await?;
-        }
-        kind = responded?;
+        let mut dns_values = Vec::new();
+        let validated = validate(context, &mut order, domain, kind, &mut dns_values).await;
 
-        let polled = order.poll_ready(&context.polling()).await;
-        let outcome = check_challenges(&mut order, domain, kind).await;
-        let _ = context.lease.remove_challenge(domain).await; // the engine removes what is left
-        outcome?;
-        polled.map_err(context.failed("verify the domain"))?;
+        // The authority may still be looking for the record of an order that will be resumed.
+        if !validated.as_ref().is_err_and(OrderError::is_resumable) {
+            for value in &dns_values {
+                dns::withdraw(context.lease, domain, value).await;
+            }
+        }
+        kind = validated?;
     }
     match order.state().status {
         OrderStatus::Ready => {
@@ -146,12 +144,36 @@ pub(crate) async fn finish(
     })
 }
 
+/// Has the authority verify the domain. Returns the kind of challenge that was used, and notes the records that it has published.
+async fn validate(
+    context: &Context<'_>,
+    order: &mut Order,
+    domain: &Domain,
+    preferred: ChallengeKind,
+    dns_values: &mut Vec<String>,
+) -> Result<ChallengeKind, OrderError> {
+    let responded = respond_to_challenges(context, order, domain, preferred, dns_values).await;
+    // A quick authority has failed the challenge by the time it responds, which looks like a refused request.
+    if matches!(responded, Err(OrderError::Refused { .. })) && order.refresh().await.is_ok() {
+        check_challenges(order, domain, preferred).await?;
+    }
+    let kind = responded?;
+
+    let polled = order.poll_ready(&context.polling()).await;
+    let outcome = check_challenges(order, domain, kind).await;
+    let _ = context.lease.remove_challenge(domain).await; // the engine removes what is left
+    outcome?;
+    polled.map_err(context.failed("verify the domain"))?;
+    Ok(kind)
+}
+
 /// Responds to the order's pending challenges. Returns the kind of challenge that was used.
 async fn respond_to_challenges(
     context: &Context<'_>,
     order: &mut Order,
     domain: &Domain,
     preferred: ChallengeKind,
+    dns_values: &mut Vec<String>,
 ) -> Result<ChallengeKind, OrderError> {
     let mut used = preferred;
     let mut authorizations = order.authorizations();
@@ -176,10 +198,16 @@ async fn respond_to_challenges(
             // Reported as ready before an interruption. Publish the response again, because it may have been removed.
             debug!(%domain, "challenge was announced before");
         }
-        let key_authorization = challenge.key_authorization().as_str().to_owned();
-        let token = challenge.token.clone();
-        let pending = Challenge { domain: domain.clone(), kind, token, key_authorization };
-        context.lease.put_challenge(&pending).await?;
+        if kind == ChallengeKind::Dns01 {
+            let value = challenge.key_authorization().dns_value();
+            dns_values.push(value.clone());
+            dns::publish(context.lease, domain, &value).await?;
+        } else {
+            let key_authorization = challenge.key_authorization().as_str().to_owned();
+            let token = challenge.token.clone();
+            let pending = Challenge { domain: domain.clone(), kind, token, key_authorization };
+            context.lease.put_challenge(&pending).await?;
+        }
         tokio::time::sleep(context.propagation).await;
         if challenge.status == ChallengeStatus::Pending {
             challenge.set_ready().await.map_err(context.failed("begin the verification"))?;
@@ -192,6 +220,7 @@ fn kind_of(kind: &ChallengeType) -> Option<ChallengeKind> {
     match kind {
         ChallengeType::Http01 => Some(ChallengeKind::Http01),
         ChallengeType::TlsAlpn01 => Some(ChallengeKind::TlsAlpn01),
+        ChallengeType::Dns01 => Some(ChallengeKind::Dns01),
         _ => None,
     }
 }
@@ -200,6 +229,7 @@ fn type_of(kind: ChallengeKind) -> ChallengeType {
     match kind {
         ChallengeKind::Http01 => ChallengeType::Http01,
         ChallengeKind::TlsAlpn01 => ChallengeType::TlsAlpn01,
+        ChallengeKind::Dns01 => ChallengeType::Dns01,
     }
 }
 

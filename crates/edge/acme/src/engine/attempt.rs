@@ -8,9 +8,10 @@ use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
 use crate::authority::{Context, OrderError, Transport, finish, place, reset_account};
+use crate::challenge::ChallengeKind;
 use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
-use crate::plan::{Action, next_failure};
+use crate::plan::{Action, challenge, next_failure};
 use crate::record::{CertificateRecord, IssuedCertificate};
 use crate::settings::Settings;
 use crate::store::Lease;
@@ -69,29 +70,64 @@ impl Attempt {
         self.orders.metrics.orders.inc();
         let transport = self.orders.transport.for_order();
 
-        let mut outcome = self.order(&transport, &mut managed, action.clone()).await;
+        let mut settings = self.orders.settings.clone();
+        let outcome = match self.add_dns_challenge(&mut settings).await {
+            Ok(()) => self.order_despite_bad_nonces(&settings, &transport, &mut managed, action).await,
+            Err(err) => Err(err),
+        };
+
+        let not_before = match outcome {
+            Ok(issued) => self.record_success(managed, issued, &settings).await,
+            Err(err) => self.record_failure(managed, &err, transport.retry_after(), &settings).await,
+        };
+        TaskResult { domain: self.domain, outcome: Outcome::Ordered { not_before } }
+    }
+
+    /// Fits the challenges to this domain. DNS comes first where it is possible, because it also works behind NAT and proxies.
+    async fn add_dns_challenge(&self, settings: &mut Settings) -> Result<(), OrderError> {
+        let obstacle = self.lease.dns_status(&self.domain, "").await?.obstacle;
+        if self.domain.is_wildcard() {
+            settings.challenges.clear();
+        }
+
+        if obstacle.is_empty() {
+            settings.challenges.insert(0, ChallengeKind::Dns01);
+        } else if self.domain.is_wildcard() {
+            return Err(OrderError::Dns { domain: self.domain.clone(), reason: obstacle });
+        }
+        Ok(())
+    }
+
+    async fn order_despite_bad_nonces(
+        &self,
+        settings: &Settings,
+        transport: &Transport,
+        managed: &mut CertificateRecord,
+        action: Action,
+    ) -> Result<IssuedCertificate, OrderError> {
+        // The plan has chosen among the challenges that all domains have.
+        let action =
+            if matches!(action, Action::Order(_)) { Action::Order(challenge(Some(managed), settings)) } else { action };
+
+        let mut outcome = self.order(settings, transport, managed, action.clone()).await;
         for _ in 0..MAX_NONCE_RETRIES {
             if !outcome.as_ref().is_err_and(OrderError::is_bad_nonce) {
                 break;
             }
             let next = managed.order.clone().map_or_else(|| action.clone(), Action::Resume);
-            outcome = self.order(&transport, &mut managed, next).await;
+            outcome = self.order(settings, transport, managed, next).await;
         }
-
-        let not_before = match outcome {
-            Ok(issued) => self.record_success(managed, issued).await,
-            Err(err) => self.record_failure(managed, &err, transport.retry_after()).await,
-        };
-        TaskResult { domain: self.domain, outcome: Outcome::Ordered { not_before } }
+        outcome
     }
 
     async fn order(
         &self,
+        settings: &Settings,
         transport: &Transport,
         managed: &mut CertificateRecord,
         action: Action,
     ) -> Result<IssuedCertificate, OrderError> {
-        let context = self.orders.context(&self.lease);
+        let context = Context { settings, ..self.orders.context(&self.lease) };
         let kind = match action {
             Action::Order(kind) => kind,
             Action::Resume(open) => {
@@ -122,7 +158,12 @@ impl Attempt {
         finish(&context, transport, &self.domain, &open).await
     }
 
-    async fn record_success(&self, managed: CertificateRecord, issued: IssuedCertificate) -> Option<DateTime<Utc>> {
+    async fn record_success(
+        &self,
+        managed: CertificateRecord,
+        issued: IssuedCertificate,
+        settings: &Settings,
+    ) -> Option<DateTime<Utc>> {
         self.orders.metrics.issued.inc();
         let not_after = issued.not_after;
         let issued = Some(issued);
@@ -134,7 +175,7 @@ impl Attempt {
                 None
             }
             // The stored record still has the order; resuming it returns the same certificate.
-            Err(err) => self.record_failure(managed, &err.into(), None).await,
+            Err(err) => self.record_failure(managed, &err.into(), None, settings).await,
         }
     }
 
@@ -144,10 +185,11 @@ impl Attempt {
         managed: CertificateRecord,
         err: &OrderError,
         retry_after: Option<Duration>,
+        settings: &Settings,
     ) -> Option<DateTime<Utc>> {
         self.orders.metrics.failures.inc();
         let now = Utc::now();
-        let failure = next_failure(&managed, err.cause(retry_after), &self.orders.settings, now);
+        let failure = next_failure(&managed, err.cause(retry_after), settings, now);
         let retry_at = failure.retry_at;
         warn!(domain = %self.domain, err = failure.last_error, %retry_at, "automatic certificate is not issued");
         let order = managed.order.clone().filter(|_| err.is_resumable());

@@ -174,3 +174,39 @@ fn a_failed_renewal_waits_too() {
     };
     assert_eq!(next_action(Some(&managed), true, &settings(), until), Action::Order(Http01));
 }
+
+#[test]
+fn names_get_their_own_certificates_before_a_wildcard_that_cannot_be_renewed_ends() {
+    let day = |number| DateTime::UNIX_EPOCH + TimeDelta::days(number);
+    let issued = IssuedCertificate {
+        chain: String::new(),
+        key: KeyPem::new(String::new()),
+        not_before: day(0),
+        not_after: day(90),
+        directory: String::new(),
+        challenge: ChallengeKind::Dns01,
+    };
+    let failure = Failure {
+        count: 1,
+        last_error: String::new(),
+        problem: None,
+        last_error_at: day(60),
+        retry_at: day(61),
+        refused: BTreeSet::new(),
+    };
+
+    for (has_certificate, has_failed, now, expected) in [
+        (false, false, 0, Coverage::Expected),
+        (false, true, 0, Coverage::None),
+        (true, false, 1, Coverage::Issued),
+        (true, true, 74, Coverage::Issued),
+        (true, true, 75, Coverage::None),
+    ] {
+        let wildcard = CertificateRecord {
+            issued: has_certificate.then(|| issued.clone()),
+            failure: has_failed.then(|| failure.clone()),
+            ..CertificateRecord::new("*.example.com".parse().unwrap(), String::new(), day(0))
+        };
+        assert_eq!(coverage(Some(&wildcard), day(now)), expected, "{has_certificate} {has_failed} {now}");
+    }
+}

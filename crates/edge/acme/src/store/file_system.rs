@@ -19,6 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_tasks::blocking;
+use flynn_types::setup::DnsChallengeStatus;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -29,6 +30,7 @@ use crate::challenge::Challenge;
 use crate::domain::Domain;
 use crate::record::CertificateRecord;
 
+const NO_DNS: &str = "only the routers of a cluster can change DNS zones: give the route a certificate";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Several polls, plus the time that a router takes to publish a snapshot.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
@@ -238,6 +240,18 @@ impl Lease for FileSystemLease {
 
     async fn remove_challenge(&self, domain: &Domain) -> Result<(), StoreError> {
         remove(self.challenge(domain)).await
+    }
+
+    async fn dns_status(&self, _: &Domain, _: &str) -> Result<DnsChallengeStatus, StoreError> {
+        Ok(DnsChallengeStatus { obstacle: NO_DNS.to_owned(), ..DnsChallengeStatus::default() })
+    }
+
+    async fn put_dns_challenge(&self, domain: &Domain, _: &str) -> Result<(), StoreError> {
+        Err(StoreError { what: format!("publish the challenge of {domain}"), source: NO_DNS.into() })
+    }
+
+    async fn remove_dns_challenge(&self, _: &Domain, _: &str) -> Result<(), StoreError> {
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use flynn_types::secret::Secret;
+use flynn_types::setup::DnsChallengeStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::challenge::Challenge;
@@ -122,4 +123,11 @@ pub trait Lease: Send + Sync {
     async fn put_challenge(&self, challenge: &Challenge) -> Result<(), StoreError>;
 
     async fn remove_challenge(&self, domain: &Domain) -> Result<(), StoreError>;
+
+    /// Returns whether the domain can be proven by DNS. With a value, also returns the name servers that have it.
+    async fn dns_status(&self, domain: &Domain, value: &str) -> Result<DnsChallengeStatus, StoreError>;
+
+    async fn put_dns_challenge(&self, domain: &Domain, value: &str) -> Result<(), StoreError>;
+
+    async fn remove_dns_challenge(&self, domain: &Domain, value: &str) -> Result<(), StoreError>;
 }

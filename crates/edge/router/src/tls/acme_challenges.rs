@@ -38,6 +38,7 @@ impl Challenges {
                     Ok(certificate) => drop(this.certificates.insert(domain, Arc::new(certificate))),
                     Err(reason) => error!(%challenge.domain, reason, "challenge cannot be answered"),
                 },
+                ChallengeKind::Dns01 => {}
             }
         }
         this

@@ -5,7 +5,10 @@ use std::io;
 use std::sync::Arc;
 
 use flynn_acme::challenge::ALPN;
-use rustls::server::{ClientHello, ProducesTickets, ResolvesServerCert, WantsServerCert};
+use flynn_types::discoverd::CONTROLLER_SERVICE;
+use rustls::client::verify_server_name;
+use rustls::pki_types::ServerName;
+use rustls::server::{ClientHello, ParsedCertificate, ProducesTickets, ResolvesServerCert, WantsServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ConfigBuilder, ServerConfig};
 use tokio::io::AsyncWriteExt as _;
@@ -109,11 +112,36 @@ impl Certificates {
     /// The certificate of the `/` route of the name's domain, or the default one where that has none.
     fn choose(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
         let default = || self.shared.settings.default_certificate.as_ref().map(|default| Arc::clone(&default.0));
-        let Some(name) = name else { return default() };
         let snapshot = self.shared.snapshot.load();
-        let route = snapshot.table.domain(self.port_key, &host_name(name))?;
-        route.certificate.clone().or_else(default)
+        let Some(name) = name else {
+            // Clients send no name for an address, and behind NAT the connection does not show which one they mean.
+            let address = snapshot.dashboard_addresses.values().next_back();
+            let route = address.and_then(|address| snapshot.table.domain(self.port_key, &host_name(address)));
+            return route.and_then(|route| route.certificate.clone()).or_else(default);
+        };
+        let name = host_name(name);
+        let route = snapshot.table.domain(self.port_key, &name)?;
+        route.certificate.clone().or_else(|| {
+            let default = default()?;
+            Some(self.of_former_domain(&name, &default).unwrap_or(default))
+        })
     }
+
+    /// The default certificate follows the cluster to a new domain. The API's route in the former domain keeps the one for its names.
+    fn of_former_domain(&self, name: &str, default: &CertifiedKey) -> Option<Arc<CertifiedKey>> {
+        let (_, domain) = name.split_once('.')?;
+        let snapshot = self.shared.snapshot.load();
+        let api = snapshot.table.domain(self.port_key, &format!("controller.{domain}"))?;
+
+        let former = api.certificate.as_ref().filter(|_| *api.service.name == *CONTROLLER_SERVICE)?;
+        (former.cert != default.cert && is_valid_for(former, name) && !is_valid_for(default, name))
+            .then(|| Arc::clone(former))
+    }
+}
+
+fn is_valid_for(certificate: &CertifiedKey, name: &str) -> bool {
+    let parsed = certificate.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+    parsed.zip(ServerName::try_from(name).ok()).is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
 }
 
 impl ResolvesServerCert for Certificates {

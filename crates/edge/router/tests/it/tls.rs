@@ -210,6 +210,21 @@ async fn names_choose_the_certificate() {
 }
 
 #[tokio::test]
+async fn an_app_keeps_https_at_its_old_name_after_the_cluster_has_moved() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let backend = Backend::named("b").await;
+    let mut routes = ["shop.old.org", "shop.new.org", "shop.team.org"].map(|domain| route(domain, "s")).to_vec();
+    routes.push(with_certificate(route("controller.old.org", "controller"), &old.issue(&["*.old.org"])));
+    routes.push(with_certificate(route("controller.team.org", "s"), &old.issue(&["*.team.org"])));
+
+    let rig = Rig::with(with_default(&new.issue(&["*.new.org"])), routes, vec![members("s", &[backend.address])]).await;
+
+    assert_eq!(old.get(rig.https(), "shop.old.org").await, ok("b"));
+    assert_eq!(new.get(rig.https(), "shop.new.org").await, ok("b"));
+    assert!(old.get(rig.https(), "shop.team.org").await.is_err(), "an app's certificate serves no other route");
+}
+
+#[tokio::test]
 async fn old_versions_are_refused() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;

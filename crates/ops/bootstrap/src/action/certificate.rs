@@ -30,7 +30,8 @@ impl GenTlsCert {
         Ok(Outcome { summary, ..Outcome::secret(&certificate)? })
     }
 
-    fn generate(self) -> Result<Certificate> {
+    fn generate(mut self) -> Result<Certificate> {
+        self.hosts.retain(|host| !host.is_empty());
         let is_provided = ![&self.ca_cert, &self.cert, self.key.expose()].into_iter().any(String::is_empty);
         let (ca_cert, cert, key) = if is_provided {
             (self.ca_cert, self.cert, self.key)

@@ -241,16 +241,16 @@ impl Report {
         self.failed_backup_copies = stored.warnings.iter().map(|warning| u32::from(warning.topic.is_none())).sum();
         self.warnings.extend(stored.warnings);
 
-        // The controller knows when a backup at a destination is overdue.
+        // The controller knows when a scheduled backup is overdue.
         let is_scheduled = stored.next_at.is_some();
         self.backups_stay_on_hosts = is_scheduled && stored.settings.destination.is_none();
-        let is_watched = is_scheduled && stored.settings.destination.is_some();
-        if !is_watched && self.last_backup.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
+        let expected_since = self.last_backup.max(records.created_at);
+        if !is_scheduled && expected_since.is_none_or(|at| at < now - TimeDelta::days(BACKUP_WARNING_DAYS)) {
             self.alert(
                 Topic::NoBackup,
                 "",
                 format!("there is no backup from the last {BACKUP_WARNING_DAYS} days"),
-                "type flynn cluster backup --file FILE",
+                "set a schedule with flynn backup configure, or type flynn cluster backup --file FILE",
             );
         }
     }

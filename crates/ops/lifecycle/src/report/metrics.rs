@@ -73,7 +73,7 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, report: &Report) -> fmt::Re
     let mut lags = gauge(encoder, "postgres_lag_bytes", "How far a peer's log is behind the newest.")?;
     for peer in &report.peers {
         let Some(lag_bytes) = peer.lag_bytes else { continue };
-        let labels = [("host", peer.host.as_str()), ("role", peer.role)];
+        let labels = [("host", peer.host.as_str()), ("role", peer.role.as_str())];
         lags.encode_family(&labels)?.encode_gauge(&lag_bytes)?;
     }
     Ok(())

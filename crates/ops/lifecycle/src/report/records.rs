@@ -26,6 +26,8 @@ const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) certificates: Vec<(CertificateRow, CertificateSource)>,
+    /// When the cluster was bootstrapped. It cannot have missed a backup before that.
+    pub(super) created_at: Option<DateTime<Utc>>,
     /// `None` if the last backup failed.
     pub(super) last_backup: Option<DateTime<Utc>>,
     /// `None` while the controller is of an earlier version.
@@ -53,6 +55,8 @@ impl Records {
 
         let half_restored = apps.values().filter(|app| app.meta.contains_key(UNFINISHED_RESTORE));
         records.half_restored_apps = half_restored.map(|app| app.name.clone()).collect();
+
+        records.created_at = apps.values().filter_map(|app| app.created_at?.0).min();
 
         // `flynn cluster backup` writes its file without the controller, and leaves a note.
         let backup = controller.last_backup().await.ok()?.filter(|backup| backup.error.is_empty());

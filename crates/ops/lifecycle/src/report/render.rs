@@ -54,6 +54,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_cluster_that_is_old_enough_and_has_no_schedule_is_told_to_make_a_backup() {
+        let now = DateTime::UNIX_EPOCH + TimeDelta::days(10);
+        for (age, is_scheduled, warns) in [
+            (TimeDelta::minutes(3), true, false),
+            (TimeDelta::minutes(3), false, false),
+            (TimeDelta::days(3), true, false),
+            (TimeDelta::days(3), false, true),
+        ] {
+            let next_at = is_scheduled.then(|| now.into());
+            let stored_backups = Some(flynn_types::backup::BackupOverview { next_at, ..Default::default() });
+            let mut report = Report::default();
+
+            report.add_records(Records { created_at: Some(now - age), stored_backups, ..Records::default() }, now);
+
+            assert_eq!(report.to_string().contains("flynn cluster backup"), warns, "{age} {is_scheduled}");
+        }
+    }
+
+    #[test]
     fn an_operator_is_warned_of_disks_certificates_and_backups() {
         let (mut report, now) = (Report { healthy: true, ..Report::default() }, DateTime::UNIX_EPOCH);
         let host = |id: &str, percent| HostRow {

@@ -16,12 +16,13 @@ use flynn_types::access::Action;
 use flynn_types::acme::{ManagedCertificate, ManagedCertificateStatus};
 use flynn_types::overview::{CertificateState, DnsState, DomainStatus};
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::setup::covering_wildcard;
 use flynn_types::time::GoTime;
 use futures_util::StreamExt as _;
 use tokio::time::Instant;
 
 /// For all domains together. The rest are reported as unknown.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 pub(super) fn endpoints() -> Endpoints {
@@ -46,8 +47,7 @@ async fn list(
     let cname = format!("{}.{cluster_domain}", app.name);
     let mut ours = resolve(&cname, deadline).await.unwrap_or_default();
     let is_resolver_usable = !ours.is_empty();
-    let hosts = hosts::all(&api).await.unwrap_or_default();
-    ours.extend(hosts.iter().filter_map(|host| Some(host.addr.parse::<std::net::SocketAddr>().ok()?.ip())));
+    ours.extend(host_addresses(&api).await);
 
     let lookups = futures_util::stream::iter(page.of(routes, |route| route.id.clone())?)
         .map(|route| async move { (resolve(&route.domain, deadline).await, route) });
@@ -65,8 +65,13 @@ async fn list(
     Ok(Json(statuses.collect().await))
 }
 
+pub(crate) async fn host_addresses(api: &ApiState) -> Vec<IpAddr> {
+    let hosts = hosts::all(api).await.unwrap_or_default();
+    hosts.iter().filter_map(|host| Some(host.addr.parse::<std::net::SocketAddr>().ok()?.ip())).collect()
+}
+
 /// Returns `None` if the resolver does not answer in time.
-async fn resolve(domain: &str, deadline: Instant) -> Option<BTreeSet<IpAddr>> {
+pub(crate) async fn resolve(domain: &str, deadline: Instant) -> Option<BTreeSet<IpAddr>> {
     let name = domain.trim_end_matches('.').replace('*', "any-name");
     // Browsers resolve these by themselves (RFC 6761).
     if name.ends_with(".localhost") {
@@ -79,9 +84,9 @@ async fn resolve(domain: &str, deadline: Instant) -> Option<BTreeSet<IpAddr>> {
     Some(found.into_iter().flatten().map(|address| address.ip()).collect())
 }
 
-fn certificate_status(route: Route, managed: &[ManagedCertificate], cluster_domain: &str) -> DomainStatus {
-    let order = managed.iter().find(|order| order.domain == route.managed_certificate_domain);
-    let expires_at = route.key_pair().and_then(|(pem, _)| expiry(pem)).or_else(|| expiry(&order?.cert));
+pub(crate) fn certificate_status(route: Route, managed: &[ManagedCertificate], cluster_domain: &str) -> DomainStatus {
+    let order = order_of(&route, managed);
+    let expires_at = order.and_then(|order| expiry(&order.cert)).or_else(|| expiry(route.key_pair()?.0));
     let is_covered = route.domain == cluster_domain
         || route.domain.split_once('.').is_some_and(|(_, parent)| parent == cluster_domain);
 
@@ -102,6 +107,14 @@ fn certificate_status(route: Route, managed: &[ManagedCertificate], cluster_doma
         certificate_error: order.map(|order| order.last_error.clone()).unwrap_or_default(),
         ..DomainStatus::default()
     }
+}
+
+/// The routers order nothing for a name while a wildcard covers it.
+fn order_of<'a>(route: &Route, managed: &'a [ManagedCertificate]) -> Option<&'a ManagedCertificate> {
+    let find = |domain: &str| managed.iter().find(|order| order.domain == domain);
+    let own = find(&route.managed_certificate_domain)?;
+    let wildcard = covering_wildcard(&own.domain).and_then(|wildcard| find(&wildcard));
+    Some(wildcard.filter(|wildcard| own.cert.is_empty() && !wildcard.cert.is_empty()).unwrap_or(own))
 }
 
 fn expiry(pem: &str) -> Option<GoTime> {

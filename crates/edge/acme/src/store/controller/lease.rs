@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use flynn_controller_client::{Client, ClientError, Endpoint};
 use flynn_tasks::Backoff;
 use flynn_types::acme::{AcmeAccount, AcmeRecord};
+use flynn_types::setup::DnsChallengeStatus;
 use serde_json::json;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
@@ -24,6 +26,8 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 /// How long a write is retried. A database failover takes less.
 const WRITE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The controller gives a DNS provider 25 s.
+const DNS_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Reason = Box<dyn std::error::Error + Send + Sync>;
 
@@ -31,6 +35,8 @@ pub(super) struct ControllerLease {
     shared: Arc<Shared>,
     term: i64,
     held: Arc<AtomicBool>,
+    /// Some providers replace all values of a name at once, so two edits must not overlap.
+    dns_edits: Mutex<()>,
     /// Releases the lease on drop.
     _stop: DropGuard,
 }
@@ -46,13 +52,26 @@ impl ControllerLease {
         let stop = CancellationToken::new();
         // The task releases the lease when it is dropped. If that fails, the lease expires.
         tokio::spawn(keep_renewing(Arc::clone(shared), holder, term, Arc::clone(&held), stop.clone()));
-        let lease = Self { shared: Arc::clone(shared), term, held, _stop: stop.drop_guard() };
+        let lease =
+            Self { shared: Arc::clone(shared), term, held, dns_edits: Mutex::default(), _stop: stop.drop_guard() };
         shared.sync(&client).await?;
         Ok(Some(lease))
     }
 
-    /// Sends an idempotent request, and retries it across controllers for [`WRITE_RETRY_TIMEOUT`].
     async fn request<T, F>(&self, what: &str, request: impl Fn(Client) -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, ClientError>> + Send,
+    {
+        self.request_within(REQUEST_TIMEOUT, what, request).await
+    }
+
+    /// Sends an idempotent request, and retries it across controllers for [`WRITE_RETRY_TIMEOUT`].
+    async fn request_within<T, F>(
+        &self,
+        timeout: Duration,
+        what: &str,
+        request: impl Fn(Client) -> F,
+    ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
@@ -64,7 +83,7 @@ impl ControllerLease {
             let failed = |source: Reason| StoreError { what: what.to_owned(), source };
             let endpoint = tokio::time::timeout_at(until, Endpoint::choose(&mut endpoints, last.as_ref())).await;
             let Ok(Some(endpoint)) = endpoint else { return Err(failed("no controller is known".into())) };
-            let response = tokio::time::timeout(REQUEST_TIMEOUT, request(endpoint.client())).await;
+            let response = tokio::time::timeout(timeout, request(endpoint.client())).await;
             let err: Reason = match response {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(err)) if err.status() == Some(409) => {
@@ -187,5 +206,26 @@ impl Lease for ControllerLease {
         let term = self.term;
         let write = move |client: Client| async move { client.put_acme_challenge(term, domain, None).await };
         self.write("end a challenge", write).await
+    }
+
+    async fn dns_status(&self, domain: &Domain, value: &str) -> Result<DnsChallengeStatus, StoreError> {
+        let request = move |client: Client| async move { client.dns_challenge_status(domain.as_str(), value).await };
+        let status = self.request("ask about a DNS challenge", request).await?;
+        let obstacle = "the controller is of an earlier version".to_owned();
+        Ok(status.unwrap_or(DnsChallengeStatus { obstacle, ..DnsChallengeStatus::default() }))
+    }
+
+    async fn put_dns_challenge(&self, domain: &Domain, value: &str) -> Result<(), StoreError> {
+        let _turn = self.dns_edits.lock().await;
+        let (term, domain) = (self.term, domain.as_str());
+        let request = move |client: Client| async move { client.put_dns_challenge(term, domain, value).await };
+        self.request_within(DNS_REQUEST_TIMEOUT, "publish a DNS challenge", request).await
+    }
+
+    async fn remove_dns_challenge(&self, domain: &Domain, value: &str) -> Result<(), StoreError> {
+        let _turn = self.dns_edits.lock().await;
+        let (term, domain) = (self.term, domain.as_str());
+        let request = move |client: Client| async move { client.delete_dns_challenge(term, domain, value).await };
+        self.request_within(DNS_REQUEST_TIMEOUT, "remove a DNS challenge", request).await
     }
 }
