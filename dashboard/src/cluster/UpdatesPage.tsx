@@ -46,6 +46,8 @@ function FlynnUpdate({ maintenance: { update, patch } }: { maintenance: Maintena
     refetchOnWindowFocus: false,
   });
   const available = offer.data?.available;
+  // Beside an offer, the end of an earlier update would read as if the new version were installed.
+  const isOldNews = update?.state === "done" && Boolean(available);
 
   return (
     <Section
@@ -65,7 +67,7 @@ function FlynnUpdate({ maintenance: { update, patch } }: { maintenance: Maintena
     >
       <ActivityBanner
         name="Update"
-        activity={update}
+        activity={isOldNews ? undefined : update}
         actions={
           wasUpdating &&
           update?.state === "done" && <Button onPress={() => location.reload()}>Load the new dashboard</Button>
