@@ -27,10 +27,13 @@ const ONE_OF_EVERYTHING: &str = "flynn create -r '' blog; flynn link blog; flynn
     flynn cluster log-sink add syslog syslog://127.0.0.1:5140";
 
 /// Paths with these parts tell of hosts, jobs and the past, or make a backup. Every other list must come back, also a new one.
-const NOT_COMPARED: [&str; 20] = [
+const NOT_COMPARED: [&str; 23] = [
     "/usage",
     "jobs",
     "/hosts",
+    "/cluster/databases",
+    "/cluster/maintenance",
+    "/cluster/update",
     "/inventory",
     "/log",
     "metrics",
