@@ -17,7 +17,7 @@ use crate::config::vars;
 use crate::state::ApiState;
 use crate::{audit, managed_certificates, system_env};
 
-/// Leaves the cluster as `flynn-host bootstrap --email` does. The controller restarts for that, without a failed request.
+/// Leaves the cluster as a bootstrap with an email address does. The controller restarts for that, without a failed request.
 pub async fn enable(api: &ApiState, request: PlatformCertificates) -> Result<()> {
     if !request.terms_of_service_agreed {
         return Err(invalid("terms_of_service_agreed", "must be true: the certificate authority's terms apply"));
