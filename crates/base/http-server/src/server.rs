@@ -79,6 +79,8 @@ pub async fn serve(
     let _cut_off_when_dropped = cut_off.clone().drop_guard();
     loop {
         let (stream, peer, slot) = tokio::select! {
+            // A successor may share the socket, and would lose a connection that this server takes only to close it.
+            biased;
             () = shutdown.cancelled() => break,
             accepted = flynn_tasks::accept("http", || accept(&listener, &slots)) => accepted,
         };

@@ -200,3 +200,24 @@ async fn shutdown_lets_requests_finish_but_not_for_ever() {
     assert!(other.await.unwrap().is_err());
     server.task.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn a_stopped_server_leaves_waiting_clients_to_its_successor() {
+    // A fair choice between stopping and accepting would pass a single round half of the time.
+    for _ in 0..32 {
+        let shared = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        shared.set_nonblocking(true).unwrap();
+        let listener = TcpListener::from_std(shared.try_clone().unwrap()).unwrap();
+        let _clients = [(); 2].map(|()| std::net::TcpStream::connect(shared.local_addr().unwrap()).unwrap());
+        // After this, the runtime knows that the socket is readable.
+        listener.accept().await.unwrap();
+
+        let stopped = CancellationToken::new();
+        stopped.cancel();
+        serve(listener, Router::new(), stopped, ServerOptions::default()).await.unwrap();
+
+        let successor = TcpListener::from_std(shared).unwrap();
+        let accepted = tokio::time::timeout(flynn_test_support::timeout::seconds(5), successor.accept()).await;
+        assert!(accepted.is_ok(), "the stopped server has taken the connection");
+    }
+}
