@@ -245,7 +245,7 @@ async fn a_cluster_that_the_internet_cannot_reach_gets_one_wildcard_for_all_apps
     let api_domain = "controller.example.com";
     let route = json!({ "type": "http", "service": "controller", "domain": api_domain, "managed_certificate_domain": api_domain });
     cluster.api("POST", "/apps/controller/routes", &route).expect("a route");
-    until("the order fails", || (certificate(DOMAIN)["status"] == "failed").then_some(()));
+    until("both challenges fail", || certificate(DOMAIN)["last_error"].as_str()?.contains("tls-alpn-01").then_some(()));
 
     cluster.api("PUT", "/dns-zones/example.com", &name_server.zone_settings(TSIG_SECRET)).expect("the key is right");
     cluster.until_all_serve();

@@ -76,17 +76,18 @@ pub async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str) -> Res
          ON CONFLICT (domain) WHERE deleted_at IS NULL DO UPDATE SET route_id = excluded.route_id, updated_at = now(),
             status = CASE WHEN m.status IN ('issued', 'renewing') AND m.expires_at > now() AND m.cert IS NOT NULL
                 THEN m.status ELSE 'pending' END,
-            notes = m.notes - 'failure'
+            notes = m.notes - 'failure', last_error = NULL, last_error_at = NULL
          RETURNING *",
     );
     Ok(certificate(&upsert.bind(domain).bind(route_id).fetch_one(sql).await?)?)
 }
 
-/// Has the failed orders of a zone repeated at once, and returns their certificates.
+/// Has the failed orders of a zone repeated at once, and returns their certificates. Their errors go now, because no router writes
+/// the record again if a wildcard makes the order unnecessary.
 pub async fn retry_within(sql: &mut PgConnection, zone: &str) -> Result<Vec<ManagedCertificate>> {
     let update = sqlx::query(
-        "UPDATE managed_certificates SET notes = notes - 'failure', updated_at = now(),
-            status = CASE status WHEN 'failed' THEN 'pending' ELSE status END
+        "UPDATE managed_certificates SET notes = notes - 'failure', last_error = NULL, last_error_at = NULL,
+            updated_at = now(), status = CASE status WHEN 'failed' THEN 'pending' ELSE status END
          WHERE deleted_at IS NULL AND notes ? 'failure' AND right('.' || domain, length($1) + 1) = '.' || $1 RETURNING *",
     );
     Ok(all(&update.bind(zone).fetch_all(sql).await?, certificate)?)
