@@ -1,4 +1,4 @@
-//! Writes the files that people download by hand: the bundle, the installer, the programs, and their checksums.
+//! Writes the files that people download by hand: the bundles, the installer, the programs, and their checksums.
 
 use std::fs::{self, File};
 use std::io;
@@ -6,13 +6,13 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use flynn_durable::AtomicFile;
-use flynn_release::manifest::{layer_target, manifest_target, program_target};
+use flynn_release::manifest::{bundle_name, full_bundle_name, layer_target, manifest_target, program_target};
 use flynn_release::{BUNDLE_VERSION_FILE, Manifest, file_sha256};
 
 use crate::installer;
 use crate::repository::Repository;
 
-/// The bundle is a tar of the repository's `metadata` files and of this release's targets.
+/// A bundle is a tar of the repository's `metadata` files and of this release's targets.
 pub(crate) fn write(
     repository: &Repository,
     manifest: &Manifest,
@@ -21,27 +21,33 @@ pub(crate) fn write(
 ) -> anyhow::Result<()> {
     let version = manifest.version;
     let path_of = |name: &str| anyhow::Ok(repository.dir.join(repository.target(name)?.path()));
-    let programs = manifest.programs.iter().map(|name| program_target(name, version));
-    let layers = manifest.layers().into_iter().map(|id| layer_target(&id));
-    let mut files = metadata.to_vec();
-    for name in [manifest_target(version)].into_iter().chain(programs).chain(layers) {
-        files.push(repository.target(&name)?.path());
-    }
     let script = path_of(&installer::target(version))?;
-    let bundle = format!("flynn-{version}.tar");
     fs::create_dir_all(output).with_context(|| format!("create {}", output.display()))?;
-    let written = AtomicFile::new(&output.join(&bundle)).write_with(|file| {
-        let mut tar = tar::Builder::new(file);
-        let line = format!("{version}\n");
-        tar.append_data(&mut header(line.len() as u64, 0o644), BUNDLE_VERSION_FILE, line.as_bytes())?;
-        append(&mut tar, installer::NAME, &script, 0o755)?;
-        files.iter().try_for_each(|name| append(&mut tar, name, &repository.dir.join(name), 0o644))?;
-        tar.finish()
-    });
-    written.with_context(|| format!("write {bundle} in {}", output.display()))?;
+
+    let bundles = [(bundle_name(version), manifest.current_layers()), (full_bundle_name(version), manifest.layers())];
+    let mut names = Vec::new();
+    for (bundle, layers) in bundles {
+        let programs = manifest.programs.iter().map(|name| program_target(name, version));
+        let layers = layers.iter().map(|id| layer_target(id));
+        let mut files = metadata.to_vec();
+        for name in [manifest_target(version)].into_iter().chain(programs).chain(layers) {
+            files.push(repository.target(&name)?.path());
+        }
+
+        let written = AtomicFile::new(&output.join(&bundle)).write_with(|file| {
+            let mut tar = tar::Builder::new(file);
+            let line = format!("{version}\n");
+            tar.append_data(&mut header(line.len() as u64, 0o644), BUNDLE_VERSION_FILE, line.as_bytes())?;
+            append(&mut tar, installer::NAME, &script, 0o755)?;
+            files.iter().try_for_each(|name| append(&mut tar, name, &repository.dir.join(name), 0o644))?;
+            tar.finish()
+        });
+        written.with_context(|| format!("write {bundle} in {}", output.display()))?;
+        names.push(bundle);
+    }
 
     crate::copy(&script, &output.join(installer::NAME), 0o755)?;
-    let mut names = vec![bundle, installer::NAME.to_owned()];
+    names.push(installer::NAME.to_owned());
     for program in manifest.programs.iter().filter(|name| *name != "flynn-init") {
         crate::copy(&path_of(&program_target(program, version))?, &output.join(program), 0o755)?;
         names.push(program.clone());

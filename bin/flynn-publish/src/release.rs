@@ -17,7 +17,8 @@ pub(crate) fn add(
     programs: &Path,
     images: &Path,
 ) -> anyhow::Result<Manifest> {
-    let mut manifest = Manifest { version, programs: BTreeSet::new(), images: BTreeMap::new() };
+    let mut manifest =
+        Manifest { version, programs: BTreeSet::new(), images: BTreeMap::new(), optional_layers: BTreeMap::new() };
     for (name, path) in files(programs)? {
         repository.add_file(&program_target(&name, version), &path)?;
         manifest.programs.insert(name);
@@ -34,9 +35,14 @@ pub(crate) fn add(
         let artifact = Artifact { uri: String::new(), layer_url_template: String::new(), ..artifact };
         manifest.images.insert(name.to_owned(), artifact);
     }
+    let core = manifest.core_layers();
     for (id, url) in layers {
         let path = url.strip_prefix("file://").with_context(|| format!("the layer {url} is not a local file"))?;
         repository.add_file(&layer_target(&id), Path::new(path))?;
+        if !core.contains(&id) {
+            let sha256 = repository.target(&layer_target(&id))?.sha256.clone();
+            manifest.optional_layers.insert(id, sha256);
+        }
     }
     repository.add_content(&manifest_target(version), &serde_json::to_vec(&manifest)?)?;
     Ok(manifest)

@@ -19,6 +19,7 @@ mod dns;
 mod docker;
 mod dockerfiles;
 mod failover;
+mod first_app;
 mod fixture;
 mod idle;
 mod install;
@@ -88,6 +89,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("network", network::measure),
     ("platform", platform::measure),
     ("install", install::measure),
+    ("first-app", first_app::measure),
     ("failover", failover::measure),
     ("databases", databases::measure),
     ("backups", backups::measure),

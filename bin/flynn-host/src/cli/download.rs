@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use flynn_cluster_client::Cluster;
+use flynn_release::manifest::{bundle_name, full_bundle_name};
 use flynn_release::{InvalidVersion, Repository, Source, Trust, Version};
-use flynn_update::{Progress, Store};
+use flynn_update::{Progress, Selection, Store, Usage};
 
 use super::cluster::connect;
 use super::{Outcome, print};
 use crate::daemon;
 
 /// How long to look for other hosts. A new host has none, and a daemon without a quorum may not respond.
-const MIRRORS_TIMEOUT: Duration = Duration::from_secs(6);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Download a release, verify it, and install its programs and images. A running daemon keeps its version until it restarts
 #[derive(Args)]
@@ -25,6 +27,9 @@ pub(super) struct Download {
     /// Directory for the programs [default: /usr/local/bin]
     #[arg(short, long, value_name = "DIR")]
     bin_dir: Option<PathBuf>,
+    /// Install nothing, but add the languages and engines that the installed release would download on first use
+    #[arg(long, conflicts_with_all = ["version", "bin_dir", "tuf_db", "root_keys_file"])]
+    layers: bool,
 }
 
 #[derive(Args)]
@@ -59,9 +64,15 @@ fn parse_request(text: &str) -> Result<Request, InvalidVersion> {
 impl Download {
     pub(super) async fn run(self) -> Outcome {
         let mut store = daemon::store(&daemon::configured_options()?)?;
+        if self.layers {
+            return self.add_layers(&store).await;
+        }
+
         store.bin_dir = self.bin_dir.unwrap_or(store.bin_dir);
         let (repository, version) = self.release.resolve(&store).await?;
-        download(&store, &repository, version).await?;
+        // A new host has no cluster yet, and this command also repairs a host whose cluster is down.
+        let usage = tokio::time::timeout(CLUSTER_TIMEOUT, read_usage(&impatient_cluster()?)).await;
+        download(&store, &repository, version, usage.ok().and_then(Result::ok).unwrap_or_default()).await?;
         store.install(version).await?;
         match self.release.version {
             Some(Request::Exactly(version)) => store.set_pin(Some(version))?,
@@ -71,6 +82,29 @@ impl Download {
         print(&format!("download complete: {version} is installed, and runs when flynn-host starts\n"));
         if store.pinned()?.is_some() {
             print(&format!("This host is pinned to {version}; --version latest ends that.\n"));
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn add_layers(&self, store: &Store) -> Outcome {
+        let version = store.releases()?.installed.context("no release is installed on this host")?;
+        let source = match &self.release.tarball {
+            Some(path) => match Source::bundle(path).await? {
+                (source, bundled) if bundled == version => source,
+                (_, bundled) => {
+                    bail!("this host has {version}, and the bundle is of {bundled}: use {}", bundle_name(version))
+                }
+            },
+            None => Source::parse(&self.release.repository(store)?),
+        };
+
+        let mut display = ProgressDisplay::new(version);
+        let lacking = store.add_all_layers(version, &source, &mut |progress| display.show(progress)).await?;
+        drop(display);
+
+        print("download complete: the other hosts copy the new layers within a minute\n");
+        if lacking > 0 {
+            print(&format!("PostgreSQL 15 and the stack heroku-24 are only in {}.\n", full_bundle_name(version)));
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -108,25 +142,57 @@ impl ReleaseOptions {
     }
 }
 
-/// Downloads a release, from other hosts where they have its files.
-pub(super) async fn download(store: &Store, repository: &Repository, version: Version) -> anyhow::Result<()> {
+/// Returns a client that gives up at once if no daemon runs.
+fn impatient_cluster() -> anyhow::Result<Cluster> {
     let mut cluster = connect()?;
     cluster.discoverd = cluster.discoverd.with_retry_timeout(Duration::ZERO);
-    let mirrors = tokio::time::timeout(MIRRORS_TIMEOUT, cluster.mirrors(None)).await.unwrap_or_default();
-    let is_terminal = std::io::stdout().is_terminal();
-    let (steps, line_end) = if is_terminal { (100, "\r") } else { (5, "\n") };
-    let mut shown = None;
-    let mut show = |Progress { done, total }| {
+    Ok(cluster)
+}
+
+pub(super) async fn read_usage(cluster: &Cluster) -> anyhow::Result<Usage> {
+    Usage::read(&cluster.controller().await?).await.context("ask which languages and engines the cluster uses")
+}
+
+/// Downloads a release, from other hosts where they have its files.
+pub(super) async fn download(
+    store: &Store,
+    repository: &Repository,
+    version: Version,
+    usage: Usage,
+) -> anyhow::Result<()> {
+    let mirrors = tokio::time::timeout(CLUSTER_TIMEOUT, impatient_cluster()?.mirrors(None)).await.unwrap_or_default();
+    let mut display = ProgressDisplay::new(version);
+    let mut show = |progress| display.show(progress);
+    Ok(store.download(repository, version, &Selection::InUse(usage), &mirrors, &mut show).await?)
+}
+
+/// Prints one changing line on a terminal, and a few lines elsewhere.
+struct ProgressDisplay {
+    version: Version,
+    is_terminal: bool,
+    shown_step: Option<u64>,
+}
+
+impl ProgressDisplay {
+    fn new(version: Version) -> Self {
+        Self { version, is_terminal: std::io::stdout().is_terminal(), shown_step: None }
+    }
+
+    fn show(&mut self, Progress { done, total }: Progress) {
+        let (steps, line_end) = if self.is_terminal { (100, "\r") } else { (5, "\n") };
         let step = Some(done * steps / total.max(1));
-        if shown < step {
-            shown = step;
-            print(&format!("downloading {version}: {} of {} MB{line_end}", done >> 20, total >> 20));
+        if self.shown_step < step {
+            self.shown_step = step;
+            print(&format!("downloading {}: {} of {} MB{line_end}", self.version, done >> 20, total >> 20));
             let _ = std::io::Write::flush(&mut std::io::stdout()); // progress is optional
         }
-    };
-    let downloaded = store.download(repository, version, &mirrors, &mut show).await;
-    if is_terminal && shown.is_some() {
-        print("\n");
     }
-    Ok(downloaded?)
+}
+
+impl Drop for ProgressDisplay {
+    fn drop(&mut self) {
+        if self.is_terminal && self.shown_step.is_some() {
+            print("\n");
+        }
+    }
 }

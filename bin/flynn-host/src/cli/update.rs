@@ -14,7 +14,7 @@ use flynn_release::Version;
 use flynn_update::State;
 
 use super::cluster::{all_hosts, connect};
-use super::download::{ReleaseOptions, Request, download};
+use super::download::{ReleaseOptions, Request, download, read_usage};
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -63,7 +63,7 @@ impl Update {
             print(&format!("The cluster already runs {version}{reason}.\n"));
             return Ok(None);
         }
-        download(&store, &repository, version).await?;
+        download(&store, &repository, version, read_usage(cluster).await?).await?;
         Ok(Some(version))
     }
 }

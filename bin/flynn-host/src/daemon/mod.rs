@@ -14,6 +14,7 @@ mod external_ip;
 mod host_id;
 mod identity;
 mod isolation;
+mod layers;
 mod leases;
 mod lifecycle;
 mod machine;

@@ -18,6 +18,7 @@ use flynn_logmux::{LogMux, MuxConfig};
 use flynn_membership::Membership;
 use flynn_network::PortGuard;
 use flynn_release::Stamp;
+use flynn_update::LayerDownloads;
 use flynn_volume::{VolumeConfig, VolumeManager};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::discovery::{self, Registrations};
+use super::layers::ReleaseLayers;
 use super::leases::DiscoverdLeases;
 use super::network::{NetworkStarter, RunningNetwork, follow_resolvers};
 use super::options::DISCOVERD_PORT;
@@ -85,11 +87,15 @@ impl Node {
         let client = Client::from_list(&format!("http://{}:{DISCOVERD_PORT}", settings.own_ip()))?;
         let network_sender = watch::Sender::new(None);
         let discoverd_url = watch::Sender::new(None);
+        let store = releases::store(&settings.options)?;
+        let cluster = flynn_cluster_client::Cluster::new(client.clone(), settings.auth_key.clone());
+        let downloads = LayerDownloads::new(store.clone(), cluster.clone());
+        let fetcher = LayerFetcher::new(client.clone()).with_host_key(settings.auth_key.clone());
         let parts = HostComponents {
             database: database.clone(),
             runtime,
             volumes: volumes.clone(),
-            layers: Arc::new(LayerFetcher::new(client.clone()).with_host_key(settings.auth_key.clone())),
+            layers: Arc::new(ReleaseLayers { downloads: downloads.clone(), fetcher }),
             logs: logs.clone(),
             metrics_dir: settings.state_dir.join("metrics"),
             network: network_sender.subscribe(),
@@ -126,10 +132,13 @@ impl Node {
             stale_instances::deregister(host.subscribe(), Arc::clone(&host), discoverd.registry(), client.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(deregister));
         host.restore(!settings.options.no_resurrect).await;
-        let store = releases::store(&settings.options)?;
-        let cluster = flynn_cluster_client::Cluster::new(client.clone(), settings.auth_key.clone());
-        let releases =
-            flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer), host.identities());
+        let releases = flynn_update::api::router(
+            store.clone(),
+            cluster.clone(),
+            downloads.clone(),
+            ThisDaemon(replacer),
+            host.identities(),
+        );
         let maintenance_api =
             flynn_maintenance::router(cluster.clone(), store.clone(), settings.id.to_string(), host.identities());
         let api = host_api(settings, &host, &discoverd, &membership, releases.merge(maintenance_api));
@@ -138,6 +147,7 @@ impl Node {
         }
         let pruning = flynn_update::prune_releases(cluster.clone(), store.clone(), settings.id.to_string());
         tokio::spawn(stop.clone().run_until_cancelled_owned(pruning));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(downloads.copy_from_other_hosts()));
         let members = discoverd.clone();
         let updates = flynn_update::drive(cluster.clone(), store, settings.id.to_string(), move || members.hosts());
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));

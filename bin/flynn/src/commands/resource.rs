@@ -11,11 +11,12 @@ mod variables;
 use std::io::IsTerminal as _;
 use std::slice;
 
-use flynn_controller_client::Client;
+use flynn_controller_client::{Client, ClientError};
 use flynn_types::access::Action;
 use flynn_types::controller::{Resource, ResourceAttachment};
 use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
 use flynn_types::operation::former_name;
+use flynn_types::parts::NewDownload;
 use flynn_types::resource::{ResourceType, parse_value};
 
 pub(super) use self::credentials::rotate;
@@ -125,6 +126,32 @@ fn options(arguments: &Arguments) -> Result<ResourceOptions, Failure> {
     })
 }
 
+/// The controller would download a missing engine by itself, but without showing the progress.
+async fn download_engine(controller: &Client, app: &str, provider: &str) -> Result<(), Failure> {
+    // The platform itself runs on PostgreSQL.
+    if Engine::of_provider(provider).is_none() || provider == PLATFORM_SERVER {
+        return Ok(());
+    }
+
+    let request = NewDownload { provider: provider.to_owned(), ..NewDownload::default() };
+    let mut activity = None;
+    let show = |download| {
+        if activity.take().is_none() {
+            output::message(&format!(
+                "Downloading the engine of {provider}, which this cluster uses for the first time."
+            ));
+        }
+        activity = Some(Activity::begin(format!("Downloading: {download}")));
+    };
+    match controller.download(app, &request, show).await {
+        Err(ClientError::Status { status: 400, error }) => {
+            Err(Failure::new(format!("cannot download the engine of {provider}: {}", error.message)))
+        }
+        // The request for the resource meets any other obstacle too, and explains it better.
+        _ => Ok(()),
+    }
+}
+
 /// Tells a person why the command may take a while.
 async fn provision(
     controller: &Client,
@@ -133,6 +160,8 @@ async fn provision(
     name: &str,
     options: &ResourceOptions,
 ) -> Result<Resource, Failure> {
+    download_engine(controller, app, provider).await?;
+
     if output::stderr_is_terminal() || Engine::of_provider(provider).is_some() {
         deploy::show_step(&format!(
             "Creating the {provider} resource, and its servers if it needs new ones. This continues if you leave."

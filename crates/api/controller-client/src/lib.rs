@@ -19,6 +19,7 @@ mod commands;
 mod databases;
 mod deleted;
 mod deployment;
+mod downloads;
 mod endpoints;
 mod feed;
 mod history;

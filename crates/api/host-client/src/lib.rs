@@ -11,8 +11,10 @@
 mod attach;
 mod backups;
 mod client;
+mod downloads;
 mod run_attached;
 
 pub use attach::{AttachError, AttachReceiver, AttachSender};
 pub use client::Client;
+pub use downloads::download_on_all;
 pub use flynn_http_client::ClientError;

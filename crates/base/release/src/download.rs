@@ -24,7 +24,20 @@ struct PartialFile<'a> {
 }
 
 impl Repository {
-    /// Makes `path` the verified file, unless it is that already. Tries `mirrors` first, then the repository itself.
+    /// Downloads a file of this repository, as [`Source::download`] does.
+    pub async fn download(
+        &self,
+        target: &Target,
+        path: &Path,
+        mirrors: &[Source],
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), ReleaseError> {
+        self.source.download(target, path, mirrors, progress).await
+    }
+}
+
+impl Source {
+    /// Makes `path` the verified file, unless it is that already. Tries `mirrors` first, then this source.
     /// `progress` gets the number of bytes so far. Blocks on the disk. Only one caller may use `path` at a time.
     pub async fn download(
         &self,
@@ -39,7 +52,7 @@ impl Repository {
         let partial_path = path.with_added_extension("partial");
         let mut partial = PartialFile::open(&partial_path).map_err(ReleaseError::file("open", &partial_path))?;
         let mut result = Ok(());
-        for (index, source) in mirrors.iter().chain([&self.source]).enumerate() {
+        for (index, source) in mirrors.iter().chain([self]).enumerate() {
             let attempts = if index < mirrors.len() { 1 } else { MAX_ATTEMPTS };
             let is_resumed = partial.length > 0;
             result = partial.complete(source, target, attempts, progress).await;

@@ -15,6 +15,8 @@ pub enum ReleaseError {
     Untrusted { origin: String, reason: String },
     #[error("{origin} has no {what}")]
     Missing { origin: String, what: String },
+    #[error("nothing was changed: this cluster uses the image {image}, which is not in {origin}. Use {bundle} instead")]
+    NotInBundle { origin: String, image: String, bundle: String },
     #[error("{name} of {origin} is refused: {reason}")]
     Corrupt { origin: String, name: String, reason: String },
     #[error("cannot {action} {}", path.display())]

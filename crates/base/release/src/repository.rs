@@ -124,6 +124,10 @@ impl Repository {
         self.metadata.iter().map(|(name, content)| (name.as_str(), content.as_slice()))
     }
 
+    pub fn source(&self) -> &Source {
+        &self.source
+    }
+
     /// Looks up a file, also in delegated roles.
     pub fn target(&self, name: &str) -> Result<Target, ReleaseError> {
         let target = TargetName::new(name).ok().filter(|_| is_path_safe(name));

@@ -15,7 +15,7 @@ use http::header::{HeaderMap, RANGE};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
 
-use crate::{ReleaseError, Version};
+use crate::{ReleaseError, Target, Version};
 
 /// The file of a bundle that names the version whose files it has.
 pub const BUNDLE_VERSION_FILE: &str = "version";
@@ -69,6 +69,14 @@ impl Source {
         let version = String::from_utf8_lossy(&text).trim().parse();
         let version = version.map_err(|err| source.error(BUNDLE_VERSION_FILE, io::Error::other(err)))?;
         Ok((source, version))
+    }
+
+    /// Returns false for a file that a bundle leaves out. Other sources are not asked.
+    pub fn may_have(&self, target: &Target) -> bool {
+        match &self.0 {
+            Location::Bundle(_, index) => index.contains_key(Path::new(&target.path())),
+            Location::Web(_) | Location::Directory(_) => true,
+        }
     }
 
     /// Fails with `NotFound` if there is no such file.

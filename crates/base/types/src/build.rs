@@ -14,6 +14,8 @@
 //! | `GET /cache` | 200, the cache that the app's last build uploaded; 404 without one |
 //! | `PUT /cache` | 200; the body replaces it |
 //! | `PUT /layer/ID`, a squashfs with this SHA-512/256; [`NewLayer`] as query | 200, [`ImageLayer`] |
+//! | `GET /parts` | 200, the [parts](crate::parts) of the stack that this job lacks |
+//! | `POST /parts`, a list of those | 200; the job then exits, and the receiver starts another with these parts |
 //! | `POST /secrets`, a list of names | 200; the app cannot start unless these variables have random values |
 //! | `POST /result`, [`BuildResult`] | 200; the last request of a build that succeeded |
 //! | `GET /alive` | 200, and a body that ends when the build is abandoned: the job then exits |

@@ -41,6 +41,7 @@ pub mod network;
 pub mod notification;
 pub mod operation;
 pub mod overview;
+pub mod parts;
 pub mod report;
 pub mod resource;
 pub mod roster;

@@ -27,6 +27,13 @@ pub fn endpoints() -> Endpoints {
             restore,
         )
         .query::<ResourceOptions>()
+        .post(
+            "/apps/{app}/downloads",
+            Permission::App(Action::Deploy),
+            "Have all hosts download an engine or a language, and report the progress; repeat until it has finished",
+            crate::downloads::start,
+        )
+        .request::<flynn_types::parts::NewDownload>()
         .get(
             "/apps/{app}/resources/{id}/usage",
             Permission::App(Action::Read),

@@ -25,6 +25,7 @@
 
 mod api;
 mod cluster;
+mod downloads;
 mod give_up;
 pub mod load;
 mod logins;

@@ -17,9 +17,9 @@ use sqlx::PgConnection;
 use tokio::time::Instant;
 
 use crate::cluster::{self, discoverd, random_name, request_error};
-use crate::system_app;
+use crate::{downloads, system_app};
 
-/// Includes fetching the image, and the first copies for the standbys.
+/// Includes loading the image, and the first copies for the standbys.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
@@ -51,6 +51,11 @@ pub(crate) async fn ensure(
     options: &ResourceOptions,
     password: &str,
 ) -> Result<PeerClient> {
+    // A new instance needs the image on all hosts, and leaves nothing behind if that cannot be had.
+    if find_app(&mut *api.sql().await?, &name.to_string()).await?.is_none() {
+        downloads::wait_for_engine(api, name.engine).await?;
+    }
+
     // Two first resources may come at once. Closing the connection releases the lock.
     let mut sql = Lock::new(cluster::LOCK_CLASS, &name.to_string()).acquire(&api.pool).await?;
 

@@ -5,6 +5,7 @@ use flynn_controller_client::ClientError;
 use crate::build::choose_builder::DockerfileError;
 use crate::build::source_scan::ScanError;
 use crate::build::stack_images::UnknownStack;
+use crate::build::stack_parts::UnknownPart;
 use crate::deploy::process_type_checks::WebTypeRemoved;
 use crate::deploy::rollout::DeployError;
 use crate::git::export_commit::SourceError;
@@ -19,6 +20,10 @@ pub enum ReceiveError {
     Component(String),
     #[error(transparent)]
     Stack(#[from] UnknownStack),
+    #[error(transparent)]
+    Part(#[from] UnknownPart),
+    #[error("cannot download {what}: {reason}")]
+    Download { what: String, reason: String },
     #[error("cannot {operation}")]
     Controller { operation: &'static str, source: ClientError },
     #[error(transparent)]

@@ -9,12 +9,14 @@ use flynn_receiver_client::{FileError, Receiver, ReceiverError};
 use flynn_tasks::blocking;
 use flynn_types::build::{BuildOrder, BuildResult, MIN_FILE_TIME};
 use flynn_types::image::ImageLayer;
+use flynn_types::parts::Parts;
 
 use crate::dirs::BuildDirs;
 use crate::files::{self, UnpackError, unpack};
 use crate::hook::Hooks;
 use crate::layers::Layer;
 use crate::procfile::ProcessConfig;
+use crate::stack_parts::AbsentParts;
 use crate::workspace::Workspace;
 use crate::{BuildError, buildpack, cache, encoding, layers, output, processes, slugignore, ssh, user};
 
@@ -24,10 +26,31 @@ use crate::{BuildError, buildpack, cache, encoding, layers, output, processes, s
 /// Fails if a step or a transfer fails. The receiver sees only the job's exit status.
 pub async fn build(url: &str, dirs: &BuildDirs) -> Result<(), BuildError> {
     let receiver = Receiver::new(url);
-    receiver.run_until_cancelled(steps(&receiver, dirs)).await.unwrap_or(Err(BuildError::Cancelled))
+    receiver.run_until_cancelled(build_or_ask_for_parts(&receiver, dirs)).await.unwrap_or(Err(BuildError::Cancelled))
 }
 
-async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> {
+async fn build_or_ask_for_parts(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> {
+    // A receiver of an earlier version gives each build the whole stack.
+    let absent = match receiver.get_json("/parts", "list the parts of the stack").await {
+        Err(ReceiverError::Request { err, .. }) if err.is_not_found() => Parts::new(),
+        absent => absent?,
+    };
+    let absent = AbsentParts::read(dirs, &absent)?;
+    absent.install_stand_ins(dirs)?;
+
+    let built = tokio::select! {
+        built = Box::pin(steps(receiver, dirs, &absent)) => built,
+        needed = absent.wait_for_request(dirs) => Err(BuildError::NeedsParts(needed)),
+    };
+    match built {
+        Err(BuildError::NeedsParts(needed)) => {
+            Ok(receiver.post_json("/parts", &needed, "ask for parts of the stack").await?)
+        }
+        built => built,
+    }
+}
+
+async fn steps(receiver: &Receiver, dirs: &BuildDirs, absent: &AbsentParts) -> Result<(), BuildError> {
     let order: BuildOrder = receiver.get_json("/order", "fetch the build order").await?;
     // World-writable, because it is also `TMPDIR`.
     let shared = std::fs::Permissions::from_mode(0o1777);
@@ -51,7 +74,8 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
     let ((process_config, time), mut workspace) = blocking({
         let order = order.clone();
         let dirs = dirs.clone();
-        move || compile(&order, &dirs, &mut workspace).map(|compiled| (compiled, workspace))
+        let absent = absent.clone();
+        move || compile(&order, &dirs, &absent, &mut workspace).map(|compiled| (compiled, workspace))
     })
     .await
     .map_err(BuildError::Thread)??;
@@ -123,13 +147,19 @@ fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildErro
 fn compile(
     order: &BuildOrder,
     dirs: &BuildDirs,
+    absent: &AbsentParts,
     workspace: &mut Workspace,
 ) -> Result<(ProcessConfig, u64), BuildError> {
     let time = files::touch_all(&dirs.app, &workspace.restored_names()).map_err(FileError::at("inspect", &dirs.app))?;
-    Ok((workspace.watch(&dirs.app, || run_buildpacks(order, dirs, time))?, time))
+    Ok((workspace.watch(&dirs.app, || run_buildpacks(order, dirs, absent, time))?, time))
 }
 
-fn run_buildpacks(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Result<ProcessConfig, BuildError> {
+fn run_buildpacks(
+    order: &BuildOrder,
+    dirs: &BuildDirs,
+    absent: &AbsentParts,
+    time: u64,
+) -> Result<ProcessConfig, BuildError> {
     let mut hooks = Hooks::new(order, dirs, time)?;
     encoding::normalize(&dirs.app)?;
     slugignore::remove(&hooks, dirs)?;
@@ -138,6 +168,14 @@ fn run_buildpacks(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Result<Pro
         Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
         created => created.map_err(FileError::at("make", &profiles))?,
     }
-    let detected = buildpack::run(order, dirs, &mut hooks)?;
-    processes::discover(&dirs.app, &detected)
+
+    // A Procfile that cannot be read is reported below. One that can may spare the build a second start at its end.
+    if let Ok(declared) = ProcessConfig::read(&dirs.app) {
+        absent.require_for_commands(&dirs.app, declared.process_types.values())?;
+    }
+    let detected = buildpack::run(order, dirs, absent, &mut hooks)?;
+
+    let discovered = processes::discover(&dirs.app, &detected)?;
+    absent.require_for_commands(&dirs.app, discovered.process_types.values())?;
+    Ok(discovered)
 }

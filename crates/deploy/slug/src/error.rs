@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use flynn_receiver_client::{FileError, ReceiverError};
+use flynn_types::parts::Parts;
 
 use crate::procfile::ProcessConfigError;
 
@@ -17,6 +18,9 @@ pub enum BuildError {
     NoCode,
     #[error("the build was cancelled")]
     Cancelled,
+    /// This is no failure for the user: the receiver repeats the build with these parts of the stack.
+    #[error("the build needs parts of the stack that its job lacks")]
+    NeedsParts(Parts),
     #[error("the build thread failed")]
     Thread(#[source] io::Error),
     #[error("run {name}")]

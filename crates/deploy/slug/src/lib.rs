@@ -14,8 +14,8 @@
 //! # Buildpacks and stacks
 //!
 //! The built-in buildpacks in `buildpacks/` are shell scripts with Heroku's three hooks. The file `order` says in which
-//! sequence they are tried. Buildpacks run in the image `stack-build`, and the app runs in `stack-run`, which has the
-//! same languages. Recipes whose names end in `-24` are the older stack, on which apps stay until they ask to move.
+//! sequence they are tried. Buildpacks run in the image `slugbuilder`, and the app runs in `slugrunner`. Both have the
+//! parts of `images/stack.toml` that the file `parts` selects. Recipes whose names end in `-24` are the older stack, on which apps stay until they ask to move.
 //! `script/test-buildpacks` builds and runs `examples/` and `test/apps/` in the real images, without a cluster.
 //!
 //! # Layers
@@ -48,6 +48,7 @@ mod resource_limits;
 mod runner;
 mod slugignore;
 mod ssh;
+mod stack_parts;
 mod user;
 mod workspace;
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use flynn_image::{Builder, Config, Event, Progress};
+use flynn_image::{Builder, Compression, Config, Event, Progress};
 
 const USAGE: &str =
-    "usage: build-image <recipe name or path> [--output DIR] [--cache DIR] [--programs DIR] [--refresh]";
+    "usage: build-image <recipe name or path> [--output DIR] [--cache DIR] [--programs DIR] [--refresh] [--compress]";
 
 /// Lines on standard error; on a terminal, steps overwrite each other.
 struct Stderr {
@@ -44,6 +44,7 @@ struct Args {
     cache: PathBuf,
     programs: Option<PathBuf>,
     refresh: bool,
+    compression: Compression,
 }
 
 fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
@@ -53,6 +54,7 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut cache = None;
     let mut programs = None;
     let mut refresh = false;
+    let mut compression = Compression::Quick;
     while let Some(arg) = args.next() {
         let mut value = || args.next().map(PathBuf::from).ok_or_else(|| format!("{arg} needs a folder"));
         match arg.as_str() {
@@ -60,6 +62,7 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
             "--cache" => cache = Some(value()?),
             "--programs" => programs = Some(value()?),
             "--refresh" => refresh = true,
+            "--compress" => compression = Compression::Small,
             "--help" | "-h" => return Err(String::new()),
             flag if flag.starts_with('-') => return Err(format!("unknown option {flag}")),
             _ if recipe.is_none() => recipe = Some(arg),
@@ -67,7 +70,7 @@ fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         }
     }
     let cache = cache.or_else(default_cache).ok_or("neither XDG_CACHE_HOME nor HOME is set: give --cache")?;
-    Ok(Args { recipe: recipe.ok_or("which recipe?")?, output, cache, programs, refresh })
+    Ok(Args { recipe: recipe.ok_or("which recipe?")?, output, cache, programs, refresh, compression })
 }
 
 fn default_cache() -> Option<PathBuf> {
@@ -99,7 +102,7 @@ fn main() -> ExitCode {
         return ExitCode::from(64);
     };
     let mut config = Config::new(recipes, args.cache);
-    (config.programs_dir, config.refresh) = (args.programs, args.refresh);
+    (config.programs_dir, config.refresh, config.compression) = (args.programs, args.refresh, args.compression);
     let builder = Builder::new(config);
     let progress = Stderr { terminal: std::io::stderr().is_terminal(), start: Instant::now() };
     let built = builder.build(&name, &progress).and_then(|artifact| match &args.output {

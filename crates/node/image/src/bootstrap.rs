@@ -1,15 +1,13 @@
-//! A whole Debian as a layer: `mmdebstrap` with the recipe's archive, streamed into `sqfstar`.
+//! Installs a whole Debian from the recipe's archive, with `mmdebstrap`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use crate::apt::{self, Sources};
 use crate::command::{CommandError, Tool};
 use crate::recipe::Bootstrap;
-use crate::squashfs::Packer;
 
 /// The timestamp in the layer and for maintainer scripts: 2000-01-01. In `/etc/shadow`, 0 would force a password
 /// change.
@@ -54,8 +52,8 @@ impl<'a> Debian<'a> {
         Ok(installs(&tool.stderr_text()?))
     }
 
-    /// Installs into a squashfs file. `versions` comes from [`Self::resolve`].
-    pub(crate) fn build(&self, versions: &Versions, out: &Path) -> Result<(), BootstrapError> {
+    /// Installs into a tar file. `versions` comes from [`Self::resolve`].
+    pub(crate) fn install(&self, versions: &Versions, tar: &Path) -> Result<(), BootstrapError> {
         let dir = self.temporary_dir()?;
         let script = dir.path().join("clean");
         let listing = dir.path().join("packages");
@@ -72,41 +70,8 @@ impl<'a> Debian<'a> {
             r#"--customize-hook=rm -f "$1"/etc/apt/apt.conf.d/99mmdebstrap "$1"/etc/apt/sources.list.d/*"#.to_owned(),
             format!("--customize-hook=sh {} \"$1\"", quoted(&script)),
         ];
-        let packer = Packer::start(out)?;
-        let (mut child, checker) = self
-            .mmdebstrap(&options, "-", dir.path())?
-            .with(|c| {
-                c.stdout(Stdio::piped()).stderr(Stdio::piped());
-            })
-            .spawn()?;
-        let mut tar = child.stdout.take().expect("stdout is piped");
-        let mut stderr = child.stderr.take().expect("stderr is piped");
-        let messages = std::thread::spawn(move || {
-            let mut text = Vec::new();
-            let _ = stderr.read_to_end(&mut text);
-            text
-        });
-        let mut failure = None;
-        let packed = packer.pack(|stdin| {
-            io::copy(&mut tar, stdin)?;
-            // The packer accepts a truncated tar, so only mmdebstrap's exit status proves that it is complete.
-            drop(tar);
-            let output = child.wait_with_output().map(|mut output| {
-                output.stderr = messages.join().unwrap_or_default();
-                output
-            });
-            match checker.check(output) {
-                Ok(_) => Ok(()),
-                Err(err) => {
-                    failure = Some(err);
-                    Err(io::Error::other("mmdebstrap failed"))
-                }
-            }
-        });
-        if let Some(err) = failure {
-            return Err(err.into());
-        }
-        packed?.map_err(io("write the tar stream for", out))?;
+        self.mmdebstrap(&options, &tar.to_string_lossy(), dir.path())?.output()?;
+
         let listing = std::fs::read_to_string(&listing).map_err(io("read", &listing))?;
         if parse_listing(&listing) == *versions { Ok(()) } else { Err(BootstrapError::Changed) }
     }
@@ -118,7 +83,7 @@ impl<'a> Debian<'a> {
 
     /// `dir` gets the file with the sources.
     fn mmdebstrap(&self, options: &[String], target: &str, dir: &Path) -> Result<Tool, BootstrapError> {
-        let packages = &self.recipe.packages;
+        let packages: Vec<_> = self.recipe.all_packages().collect();
         Ok(Tool::new("mmdebstrap", "mmdebstrap")
             .with(|c| {
                 c.env("SOURCE_DATE_EPOCH", EPOCH).env("DEBIAN_FRONTEND", "noninteractive");

@@ -8,6 +8,7 @@ use flynn_types::image::{
     Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs,
     canonical_json,
 };
+use flynn_types::parts::{self, PARTS, Parts};
 use serde::Serialize;
 use sha2::{Digest, Sha512_256};
 
@@ -15,12 +16,13 @@ use crate::apt::Sources;
 use crate::bootstrap::{BootstrapError, Debian, Versions};
 use crate::cache::{Cache, CacheError};
 use crate::command::{CommandError, Tool};
+use crate::divide::{Division, Groups};
 use crate::packages::{Package, PackageError, Packages};
 use crate::program;
 use crate::progress::{Event, Progress};
 use crate::recipe::{Archive, Bootstrap, EntrypointRecipe, FileRecipe, LayerRecipe, Recipe, RecipeError};
 use crate::registry::{self, RegistryError};
-use crate::squashfs::{self, Packer};
+use crate::squashfs::{self, Compression, Packer};
 use crate::tree::{Node, Tree};
 
 /// A longer chain of bases counts as a cycle.
@@ -28,6 +30,9 @@ const MAX_DEPTH: usize = 16;
 
 /// Part of every cache key. Increase it to rebuild all layers.
 const FORMAT: u32 = 3;
+
+/// Layers with the groups that need them, bottom first.
+type Layers = Vec<(Groups, ImageLayer)>;
 
 /// The settings of a [`Builder`].
 #[derive(Clone, Debug)]
@@ -40,12 +45,19 @@ pub struct Config {
     pub programs_dir: Option<PathBuf>,
     /// Resolves the newest Debian package versions instead of reusing those of the last build.
     pub refresh: bool,
+    pub compression: Compression,
 }
 
 impl Config {
     /// Returns settings that reuse resolved package versions.
     pub fn new(recipes_dir: impl Into<PathBuf>, cache_dir: impl Into<PathBuf>) -> Self {
-        Self { recipes_dir: recipes_dir.into(), cache_dir: cache_dir.into(), programs_dir: None, refresh: false }
+        Self {
+            recipes_dir: recipes_dir.into(),
+            cache_dir: cache_dir.into(),
+            programs_dir: None,
+            refresh: false,
+            compression: Compression::Quick,
+        }
     }
 }
 
@@ -139,12 +151,19 @@ impl Builder {
             for (index, layer) in recipe.layers.iter().enumerate() {
                 let context =
                     LayerContext { image, layer: index + 1, archive: layer.archive.as_ref().or(archive), progress };
-                let built = self.layer(&cache, layer, &context);
-                layers.push(built.map_err(|err| BuildError::Layer { image: image.clone(), layer: index + 1, err })?);
+                let built = self.layers(&cache, layer, &context);
+                layers.extend(built.map_err(|err| BuildError::Layer {
+                    image: image.clone(),
+                    layer: index + 1,
+                    err,
+                })?);
             }
             entrypoint = recipe.entrypoint.as_ref().or(entrypoint);
         }
-        let manifest = manifest(layers, entrypoint);
+
+        let own_recipe = chain.last().map(|(_, recipe)| recipe);
+        let layers = layers.into_iter().filter_map(|(groups, layer)| choose(own_recipe?, &groups, layer));
+        let manifest = manifest(layers.collect(), entrypoint);
         let id = manifest.id();
         let bytes = manifest.canonical_json();
         let uri = format!("{}?name={name}", cache.install_manifest(&id, &bytes)?);
@@ -184,11 +203,21 @@ impl Builder {
         Ok(chain)
     }
 
-    fn layer(&self, cache: &Cache, recipe: &LayerRecipe, context: &LayerContext<'_>) -> Result<ImageLayer, LayerError> {
-        let tool = squashfs::tool_version()?;
-        if let Some(bootstrap) = &recipe.bootstrap {
-            return self.bootstrap_layer(cache, recipe, bootstrap, &tool, context);
+    fn layers(&self, cache: &Cache, recipe: &LayerRecipe, context: &LayerContext<'_>) -> Result<Layers, LayerError> {
+        let tool = squashfs::tool_description(self.config.compression)?;
+        match &recipe.bootstrap {
+            Some(bootstrap) => self.bootstrap_layers(cache, recipe, bootstrap, &tool, context),
+            None => Ok(vec![(recipe.group.iter().cloned().collect(), self.layer(cache, recipe, &tool, context)?)]),
         }
+    }
+
+    fn layer(
+        &self,
+        cache: &Cache,
+        recipe: &LayerRecipe,
+        tool: &str,
+        context: &LayerContext<'_>,
+    ) -> Result<ImageLayer, LayerError> {
         if let Some(packages) = &recipe.registry {
             let debian = self.packages(cache, packages.debian.iter(), context)?;
             let recipes_dir = &self.config.recipes_dir;
@@ -200,14 +229,14 @@ impl Builder {
             }
 
             // A published version's content never changes.
-            let inputs = Inputs { format: FORMAT, recipe, tool: &tool, packages: &versions(&debian), files };
+            let inputs = Inputs { format: FORMAT, recipe, tool, packages: &versions(&debian), files };
             return cached_or_built(cache, &inputs.hash(), context, |out| {
                 context.step("fetching packages");
                 let debian: Vec<_> = debian.into_values().collect();
-                Ok(registry::build(packages, &debian, recipes_dir, &cache.work_dir(), out)?)
+                Ok(registry::build(packages, &debian, recipes_dir, &cache.work_dir(), out, self.config.compression)?)
             });
         }
-        self.assemble_layer(cache, recipe, &tool, context)
+        self.assemble_layer(cache, recipe, tool, context)
     }
 
     /// Builds a layer from individual files.
@@ -255,7 +284,7 @@ impl Builder {
                 tree.add(&path, Node::File { mode, content }).map_err(LayerError::Tree)?;
             }
             context.step("packing");
-            let packed = Packer::start(out)?.pack(|stdin| tree.write_tar(stdin))?;
+            let packed = Packer::start(out, self.config.compression)?.pack(|stdin| tree.write_tar(stdin))?;
             packed.map_err(|err| LayerError::Write { path: out.to_owned(), err })
         })
     }
@@ -307,15 +336,15 @@ impl Builder {
         names.into_iter().map(|name| Ok((name.clone(), packages.get(name)?))).collect()
     }
 
-    /// Builds a layer with a Debian root file system.
-    fn bootstrap_layer(
+    /// Builds the layers of a Debian root file system.
+    fn bootstrap_layers(
         &self,
         cache: &Cache,
         recipe: &LayerRecipe,
         bootstrap: &Bootstrap,
         tool: &str,
         context: &LayerContext<'_>,
-    ) -> Result<ImageLayer, LayerError> {
+    ) -> Result<Layers, LayerError> {
         let sources = self.sources(context)?;
         let debian = Debian::new(bootstrap, &sources, cache.work_dir());
         let resolve_key = hash(&canonical_json(&(FORMAT, recipe, &sources.text)));
@@ -331,9 +360,9 @@ impl Builder {
         };
         let install = |versions: &Versions| {
             let inputs = Inputs { format: FORMAT, recipe, tool, packages: versions, files: BTreeMap::new() };
-            cached_or_built(cache, &inputs.hash(), context, |out| {
+            self.divided_layers(cache, &inputs.hash(), bootstrap, context, |tar| {
                 context.step(&format!("installing {} packages", versions.len()));
-                Ok(debian.build(versions, out)?)
+                Ok(debian.install(versions, tar)?)
             })
         };
         match install(&versions) {
@@ -347,6 +376,59 @@ impl Builder {
             result => result,
         }
     }
+
+    /// Returns the cached layers for `key`, or has `install` write a tar, and divides that.
+    fn divided_layers(
+        &self,
+        cache: &Cache,
+        key: &str,
+        bootstrap: &Bootstrap,
+        context: &LayerContext<'_>,
+        install: impl FnOnce(&Path) -> Result<(), LayerError>,
+    ) -> Result<Layers, LayerError> {
+        let division_key = format!("{key}-division");
+        let layer_key = |groups: &Groups| groups.iter().fold(key.to_owned(), |key, group| format!("{key}-{group}"));
+        let _lock = cache.lock(&division_key)?;
+
+        let cached = |all: Vec<Groups>| {
+            all.into_iter().map(|groups| cache.layer(&layer_key(&groups)).map(|layer| (groups, layer))).collect()
+        };
+        let undivided = bootstrap.groups.is_empty().then(|| vec![Groups::new()]);
+        if let Some(layers) = undivided.or_else(|| cache.resolved(&division_key)).and_then::<Layers, _>(cached) {
+            let LayerContext { image, layer, progress, .. } = *context;
+            layers.iter().for_each(|(_, found)| progress.event(Event::Cached { image, layer, id: &found.id }));
+            return Ok(layers);
+        }
+
+        let dir = temporary_dir(cache)?;
+        let tar = dir.path().join("tree.tar");
+        install(&tar)?;
+        let division = Division::of(&tar, bootstrap).map_err(|err| LayerError::Read { path: tar, err })?;
+
+        let mut layers = Layers::new();
+        for groups in division.layers() {
+            let layer = cached_or_built(cache, &layer_key(&groups), context, |out| {
+                let packer = Packer::start(out, self.config.compression)?;
+                let packed = packer.pack(|stdin| division.write_tar(&groups, stdin))?;
+                packed.map_err(|err| LayerError::Write { path: out.to_owned(), err })
+            })?;
+            layers.push((groups, layer));
+        }
+        cache.save_resolved(&division_key, &division.layers())?;
+        Ok(layers)
+    }
+}
+
+/// Returns the layer as the image has it, or `None` if the image needs none of its groups.
+fn choose(image: &Recipe, groups: &Groups, mut layer: ImageLayer) -> Option<ImageLayer> {
+    if groups.is_empty() || !groups.is_disjoint(&image.groups) {
+        return Some(layer);
+    }
+
+    let needing = image.parts.iter().filter(|(_, needed)| !groups.is_disjoint(needed));
+    let needing: Parts = needing.map(|(part, _)| part.clone()).collect();
+    layer.meta.insert(PARTS.to_owned(), parts::to_list(&needing));
+    (!needing.is_empty()).then_some(layer)
 }
 
 impl Inputs<'_> {
@@ -390,17 +472,19 @@ fn cached_or_built(
         progress.event(Event::Cached { image, layer, id: &found.id });
         return Ok(found);
     }
-    let work_dir = cache.work_dir();
-    let dir = tempfile::Builder::new()
-        .prefix("layer-")
-        .tempdir_in(&work_dir)
-        .map_err(|err| LayerError::Write { path: work_dir, err })?;
+    let dir = temporary_dir(cache)?;
     let out = dir.path().join("layer.squashfs");
     build(&out)?;
     let built = cache.install_layer(key, &out)?;
     let size_bytes = u64::try_from(built.length).unwrap_or(0);
     progress.event(Event::Built { image, layer, id: &built.id, size_bytes });
     Ok(built)
+}
+
+fn temporary_dir(cache: &Cache) -> Result<tempfile::TempDir, LayerError> {
+    let work_dir = cache.work_dir();
+    let dir = tempfile::Builder::new().prefix("layer-").tempdir_in(&work_dir);
+    dir.map_err(|err| LayerError::Write { path: work_dir, err })
 }
 
 fn tree(recipe: &LayerRecipe, mut contents: BTreeMap<&str, Vec<u8>>, work_dir: &Path) -> Result<Tree, LayerError> {

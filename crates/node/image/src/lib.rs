@@ -4,6 +4,9 @@
 //! layer holds individual files, a Debian system from `mmdebstrap`, or packages of Debian, npm, PyPI and
 //! conda-forge. Debian's come from the archive that the recipe names, so that every distribution builds the same image.
 //!
+//! A recipe may divide its Debian system into groups of packages. Images on that base choose among the groups, and offer
+//! them as the optional parts of [`flynn_types::parts`].
+//!
 //! **Invariant:** equal inputs give equal bytes: nothing of a layer depends on time, machine, user or order of work.
 //! **Invariant:** cached files are complete: layers and entries are synced, then renamed into place.
 //! **Invariant:** nothing outside the cache directory is written.
@@ -15,6 +18,7 @@ mod bootstrap;
 mod builder;
 mod cache;
 mod command;
+mod divide;
 mod packages;
 mod program;
 mod progress;
@@ -31,4 +35,4 @@ pub use packages::PackageError;
 pub use progress::{Event, Progress, Silent};
 pub use recipe::RecipeError;
 pub use registry::RegistryError;
-pub use squashfs::{Input, Packer, Times};
+pub use squashfs::{Compression, Input, Packer, Times};

@@ -1,6 +1,6 @@
 //! Recipes: what an image consists of, as written in `images/<name>.toml`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,12 @@ pub struct Recipe {
     /// The default command of jobs. If unset, the base's entry point applies.
     #[serde(default)]
     pub entrypoint: Option<EntrypointRecipe>,
+    /// The groups of layers that every job of this image gets, besides the layers without a group.
+    #[serde(default)]
+    pub groups: BTreeSet<String>,
+    /// The optional parts of this image, each with its groups of layers. A group that neither field names is left out.
+    #[serde(default)]
+    pub parts: BTreeMap<String, BTreeSet<String>>,
     /// Bottom layer first.
     #[serde(default, rename = "layer")]
     pub layers: Vec<LayerRecipe>,
@@ -53,6 +59,9 @@ pub struct EntrypointRecipe {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LayerRecipe {
+    /// Only images that name this group get the layer. The group has no influence on the layer's bytes.
+    #[serde(skip_serializing)]
+    pub group: Option<String>,
     /// Replaces the recipe's archive for this layer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<Archive>,
@@ -124,6 +133,9 @@ pub struct Bootstrap {
     /// Packages besides those of the variant (without what they only recommend).
     #[serde(default)]
     pub packages: Vec<String>,
+    /// Further packages by group. They divide the system into several layers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub groups: BTreeMap<String, Vec<String>>,
     /// Absolute paths to remove; `*` and `[a-z]` as in a shell.
     #[serde(default)]
     pub remove: Vec<String>,
@@ -294,11 +306,15 @@ impl FileRecipe {
 }
 
 impl Bootstrap {
+    pub(crate) fn all_packages(&self) -> impl Iterator<Item = &str> {
+        self.packages.iter().chain(self.groups.values().flatten()).map(String::as_str)
+    }
+
     fn check(&self) -> Result<(), String> {
         if !matches!(self.variant.as_str(), "minbase" | "required" | "apt" | "essential") {
             return Err(format!("variant {:?} is not one of minbase, required, apt, essential", self.variant));
         }
-        self.packages.iter().try_for_each(|package| check_package(package))?;
+        self.all_packages().try_for_each(check_package)?;
         self.remove.iter().chain(&self.empty).try_for_each(|path| check_pattern(path))
     }
 }

@@ -8,7 +8,7 @@ use crate::bootstrap::clean_script;
 use crate::command::{CommandError, Tool};
 use crate::packages::Package;
 use crate::recipe::Registry;
-use crate::squashfs::Packer;
+use crate::squashfs::{Compression, Packer};
 
 pub(crate) const NPM_PROJECT_FILES: [&str; 2] = ["package.json", "package-lock.json"];
 
@@ -35,6 +35,7 @@ pub(crate) fn build(
     recipes_dir: &Path,
     work_dir: &Path,
     out: &Path,
+    compression: Compression,
 ) -> Result<(), RegistryError> {
     let io = |operation, path: &Path| {
         let path = path.to_owned();
@@ -76,7 +77,7 @@ pub(crate) fn build(
     Tool::new("sh", "dash").args([&script, &root]).output()?;
     let options =
         ["--create", "--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner", "--mode=go=rX,u+rw"];
-    let packer = Packer::start(out)?;
+    let packer = Packer::start(out, compression)?;
     let (mut child, checker) = Tool::new("tar", "tar")
         .args(options)
         .args(["-C".as_ref(), root.as_os_str(), ".".as_ref()])

@@ -27,6 +27,16 @@ pub enum Times {
     Dropped,
 }
 
+/// How hard the layers of an image are compressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Compression {
+    /// For developers, who wait for the images after every change.
+    #[default]
+    Quick,
+    /// For releases. It takes twenty times as long, and saves a sixth of each download.
+    Small,
+}
+
 /// A running `mksquashfs`, which reads a tar stream. (`sqfstar` is the same program, but refuses levels of
 /// compression.)
 pub struct Packer {
@@ -36,9 +46,12 @@ pub struct Packer {
 
 impl Packer {
     /// Starts writing `out`, which must not exist.
-    pub(crate) fn start(out: &Path) -> Result<Self, CommandError> {
-        // Developers wait for this after every change. The default level takes twenty times as long to save a sixth.
-        Self::start_with(out, Times::Dropped, &[("-Xcompression-level", "3".to_owned())])
+    pub(crate) fn start(out: &Path, compression: Compression) -> Result<Self, CommandError> {
+        let level = match compression {
+            Compression::Quick => "3",
+            Compression::Small => "15",
+        };
+        Self::start_with(out, Times::Dropped, &[("-Xcompression-level", level.to_owned())])
     }
 
     /// Starts writing `out`, which must not exist, with additional `mksquashfs` options.
@@ -122,8 +135,12 @@ impl Write for Input {
     }
 }
 
-/// The version of the tool, which is part of what determines the bytes.
-pub(crate) fn tool_version() -> Result<String, CommandError> {
+/// Describes the tool and its settings, which are part of what determines the bytes.
+pub(crate) fn tool_description(compression: Compression) -> Result<String, CommandError> {
     let text = Tool::new("sqfstar", "squashfs-tools").args(["-version"]).text()?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    let version = text.lines().next().unwrap_or_default();
+    Ok(match compression {
+        Compression::Quick => version.to_owned(),
+        Compression::Small => format!("{version}, small"),
+    })
 }

@@ -128,6 +128,9 @@ pub enum VerifyError {
 /// Why a layer is unavailable. Cloned for every caller that waits for the same pull.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LayerError {
+    /// The error names the image, and says how to bring it.
+    #[error("{0}")]
+    Download(Arc<io::Error>),
     #[error("unknown mountspec type: {0:?}")]
     Type(String),
     #[error("error getting squashfs layer: invalid layer id {0:?}")]

@@ -37,6 +37,7 @@ mod manifest;
 mod options;
 mod records;
 mod report;
+mod restore_images;
 mod restore_plan;
 mod run;
 mod state;

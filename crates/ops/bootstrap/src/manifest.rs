@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use flynn_catalogue::Catalogue;
-use flynn_types::engine::ENGINES;
+use flynn_types::engine::{ENGINES, Engine, IMAGE_OVERRIDE, PLATFORM_SERVER};
 use serde_json::Value;
 
 use crate::error::{Result, ResultExt as _, failure};
@@ -47,6 +47,18 @@ impl Manifest {
             Ok(Step { id, action, fields: std::mem::take(fields) })
         });
         Ok(Self { steps: parsed.collect::<Result<_>>()? })
+    }
+
+    /// Starts the platform's server in the state after an upgrade, so that a new cluster never needs PostgreSQL 15.
+    pub(crate) fn use_newest_postgres(&mut self) {
+        let name = Engine::POSTGRES.image;
+        let image = self.steps.iter().find(|step| step.id == format!("{name}-image"));
+        let Some(image) = image.and_then(|step| step.fields.get("artifact")).cloned() else { return };
+
+        for step in self.steps.iter_mut().filter(|step| step.id == PLATFORM_SERVER && step.action == "run-app") {
+            step.fields.insert("artifacts".to_owned(), vec![image.clone()].into());
+            step.fields.entry("release").or_insert(Value::Null)["env"][IMAGE_OVERRIDE] = name.into();
+        }
     }
 
     /// Keeps only the steps with these ids.

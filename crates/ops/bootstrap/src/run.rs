@@ -17,7 +17,7 @@ use crate::restore_plan::RestorePlan;
 use crate::state::State;
 use crate::step::Step;
 use crate::template::Renderer;
-use crate::{backup, download};
+use crate::{backup, download, restore_images};
 
 /// A step with this action generates the controller's key if it sets `controller_key`.
 const KEY_ACTION: &str = "gen-random";
@@ -67,8 +67,14 @@ pub async fn bootstrap(
     let mut runner = Runner { options, cluster, state, report, key_step: None, backup, restore_plan, var };
     runner.refuse_a_foreign_cluster().await.inspect_err(|err| runner.report.error(&online, &error_chain(err)))?;
     match &runner.backup {
-        Some(backup) => backup::prepare_restore(backup, &mut runner.state, &mut manifest.steps)?,
-        None => backup::refuse_unfinished_restore(&runner.state)?,
+        Some(backup) => {
+            restore_images::download(backup, &manifest.steps, &runner.cluster, &mut runner.report).await?;
+            backup::prepare_restore(backup, &mut runner.state, &mut manifest.steps)?;
+        }
+        None => {
+            backup::refuse_unfinished_restore(&runner.state)?;
+            manifest.use_newest_postgres();
+        }
     }
     if let Some(plan) = &runner.restore_plan {
         runner.state.save_plan(download::PLAN_STEP, &plan.point)?;

@@ -9,7 +9,7 @@ use flynn_http::Failure;
 use flynn_release::{Repository, Source, Stamp, Version};
 use flynn_types::error::with_causes;
 use flynn_types::maintenance::{Activity, ActivityState, NewUpdate, ReleaseOffer};
-use flynn_update::{Progress, Update};
+use flynn_update::{Progress, Selection, Update, Usage};
 
 use crate::state::{Shared, refused, unavailable};
 
@@ -129,8 +129,14 @@ async fn download_and_start(shared: &Shared, repository: &Repository, version: V
         let text = format!("downloading {version}: {} of {} MB", done >> 20, total >> 20);
         *shared.download.lock() = Some((version, Activity { state: ActivityState::Running, text }));
     };
+    let controller = shared.cluster.controller().await.map_err(|err| with_causes(&err))?;
+    let selection = Selection::InUse(Usage::read(&controller).await.map_err(|err| with_causes(&err))?);
     let mirrors = shared.cluster.mirrors(Some(version)).await;
-    shared.store.download(repository, version, &mirrors, &mut show).await.map_err(|err| with_causes(&err))?;
+    shared
+        .store
+        .download(repository, version, &selection, &mirrors, &mut show)
+        .await
+        .map_err(|err| with_causes(&err))?;
 
     // A download can take an hour, in which much may have changed.
     let checked = check_cluster(shared).await?;

@@ -1,5 +1,6 @@
 //! The endpoints of the host API for releases.
 
+use std::collections::BTreeSet;
 use std::io::SeekFrom;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
@@ -14,13 +15,15 @@ use flynn_cluster_client::{Cluster, HostReleases};
 use flynn_http::Failure;
 use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_release::{ReleaseError, Repository, Source, Version};
-use flynn_types::error::{ApiError, with_causes};
+use flynn_types::error::{ApiError, ErrorCode, with_causes};
 use flynn_types::id::is_path_safe;
+use flynn_types::parts::Download;
 use http::{HeaderMap, StatusCode, header};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
 
-use crate::Store;
+use crate::layers::layers_of_hosts;
+use crate::{LayerDownloads, Selection, Store};
 
 const CHUNK_SIZE: usize = 256 << 10;
 
@@ -34,6 +37,7 @@ pub trait Daemon: Send + Sync + 'static {
 struct ApiState {
     store: Store,
     cluster: Cluster,
+    downloads: LayerDownloads,
     daemon: Box<dyn Daemon>,
 }
 
@@ -44,6 +48,8 @@ fn endpoints() -> Endpoints<Arc<ApiState>> {
         .route(Method::POST, "/host/releases/{version}/start", Allow::HOST_CONTROLLERS, start)
         .route(Method::POST, "/host/releases/{version}/install", Allow::HOST_CONTROLLERS, install)
         .route(Method::GET, "/host/repository/{*path}", Allow::HOST_CONTROLLERS, repository_file)
+        .route(Method::GET, "/host/layers", Allow::HOST_CONTROLLERS, list_layers)
+        .route(Method::POST, "/host/layers", Allow::HOST_CONTROLLERS, download_layers)
         .route(Method::GET, "/host/layers/{name}", Allow::HOST_CONTROLLERS, layer)
 }
 
@@ -52,8 +58,14 @@ pub fn rules() -> Vec<Rule> {
 }
 
 /// Returns the endpoints. The caller adds the check of the host's key.
-pub fn router(store: Store, cluster: Cluster, daemon: impl Daemon, identities: Identities) -> Router {
-    endpoints().into_routes(Arc::new(ApiState { store, cluster, daemon: Box::new(daemon) }), identities)
+pub fn router(
+    store: Store,
+    cluster: Cluster,
+    downloads: LayerDownloads,
+    daemon: impl Daemon,
+    identities: Identities,
+) -> Router {
+    endpoints().into_routes(Arc::new(ApiState { store, cluster, downloads, daemon: Box::new(daemon) }), identities)
 }
 
 fn internal(err: impl std::error::Error) -> Failure {
@@ -77,12 +89,13 @@ where
 async fn download(State(state): State<Arc<ApiState>>, Path(version): Path<Version>) -> Result<(), Failure> {
     on_own_thread(async move {
         let mirrors = state.cluster.mirrors(Some(version)).await;
+        let selection = Selection::Layers(layers_of_hosts(&state.cluster).await);
         let mut result = Err(ApiError::object_not_found(format!("no host has downloaded {version}")).into());
         // This host's own metadata may be newer than the others', which it would then refuse.
         for source in [Source::directory(&state.store.mirror_dir())].iter().chain(&mirrors) {
             let attempt = async {
                 let repository = Repository::open(source.clone(), &state.store.trust()).await?;
-                state.store.download(&repository, version, &mirrors, &mut |_| {}).await
+                state.store.download(&repository, version, &selection, &mirrors, &mut |_| {}).await
             };
             match attempt.await {
                 Ok(()) => return Ok(()),
@@ -120,6 +133,21 @@ async fn repository_file(
 ) -> Result<Response, Failure> {
     let (dir, name) = path.strip_prefix("targets/").map_or(("", &*path), |name| ("targets", name));
     send_file(&state.store.mirror_dir().join(dir), name, &headers).await
+}
+
+async fn list_layers(State(state): State<Arc<ApiState>>) -> axum::Json<BTreeSet<String>> {
+    axum::Json(state.store.layer_ids())
+}
+
+async fn download_layers(
+    State(state): State<Arc<ApiState>>,
+    flynn_http::Json(ids): flynn_http::Json<BTreeSet<String>>,
+) -> Result<axum::Json<Download>, Failure> {
+    state
+        .downloads
+        .advance(&ids)
+        .map(axum::Json)
+        .map_err(|reason| ApiError::new(ErrorCode::PreconditionFailed, reason).into())
 }
 
 async fn layer(

@@ -21,6 +21,9 @@
 //! that the host has downloaded, and serves that part on the host API. The layers of the images are files of the store.
 //! A host that lacks a layer asks the other hosts.
 //!
+//! Languages, engines and old images are optional layers. [`LayerDownloads`] gets each on first use, and every host then keeps
+//! a copy. An update downloads the successors of those in [`Usage`] before it starts.
+//!
 //! Before each step, the leading daemon writes the step, the number of attempts and the data for a rollback to the
 //! state, with compare-and-set. A rollback is the same plan with the recorded versions as its goal. For the components,
 //! the plan takes each step from `flynn-reconciler`, which compares the new daemon's catalogue with the cluster.
@@ -36,12 +39,16 @@
 pub mod api;
 mod apps;
 mod driver;
+mod layers;
 mod plan;
 mod prune;
 mod state;
 mod store;
+mod usage;
 
 pub use driver::drive;
+pub use layers::LayerDownloads;
 pub use prune::prune_releases;
 pub use state::{State, Update};
-pub use store::{Progress, Store};
+pub use store::{Progress, Selection, Store};
+pub use usage::Usage;

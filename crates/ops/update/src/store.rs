@@ -3,9 +3,10 @@
 //! `repository/` mirrors the parts of the TUF repository that were downloaded, for this host and the others. `layers/`
 //! and `VERSION/` have hard links to its files, and `VERSION/images/` the artifacts that point to these layers.
 
+mod on_demand;
 mod removal;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -14,9 +15,12 @@ use std::path::{Path, PathBuf};
 use chrono::{DateTime, Utc};
 use flynn_cluster_client::HostReleases;
 use flynn_durable::{AtomicFile, sync_parent};
-use flynn_release::manifest::{DEFAULT_CHANNEL, LINUX_CLIENT, layer_target, program_target};
-use flynn_release::{Manifest, ReleaseError, Repository, Source, Stamp, Target, Trust, Version};
+use flynn_release::manifest::{DEFAULT_CHANNEL, LINUX_CLIENT, full_bundle_name, layer_target, program_target};
+use flynn_release::{Manifest, ReleaseError, Repository, Source, Stamp, Target, Trust, Version, file_sha256};
 use flynn_types::image::Artifact;
+
+pub(crate) use self::on_demand::OptionalLayer;
+use crate::usage::Usage;
 
 /// A host's programs: their names in a release and on the host. The daemon is installed last.
 const PROGRAMS: [(&str, &str); 3] =
@@ -41,6 +45,15 @@ pub struct Store {
 pub struct Progress {
     pub done: u64,
     pub total: u64,
+}
+
+/// Selects the optional layers that are downloaded with a release.
+#[derive(Clone, Debug)]
+pub enum Selection {
+    /// For the cluster that starts an update.
+    InUse(Usage),
+    /// For the other hosts, which take the layers with these ids from it.
+    Layers(BTreeSet<String>),
 }
 
 impl Store {
@@ -107,6 +120,10 @@ impl Store {
         self.dir.join("layers")
     }
 
+    pub(crate) fn layer_path(&self, id: &str) -> PathBuf {
+        self.layers_dir().join(layer_target(id))
+    }
+
     pub(crate) fn daemon(&self, version: Version) -> PathBuf {
         self.release_dir(version).join("flynn-host")
     }
@@ -120,6 +137,7 @@ impl Store {
         &self,
         repository: &Repository,
         version: Version,
+        selection: &Selection,
         mirrors: &[Source],
         progress: &mut (dyn FnMut(Progress) + Send),
     ) -> Result<(), ReleaseError> {
@@ -136,11 +154,14 @@ impl Store {
 
         let dir = self.release_dir(version);
         let programs = PROGRAMS.map(|(name, file)| (program_target(name, version), dir.join(file), 0o755));
-        let layers = manifest.layers().into_iter().map(|id| layer_target(&id));
+        let layers =
+            self.select_layers(&manifest, repository.source(), selection)?.into_iter().map(|id| layer_target(&id));
         let layers = layers.map(|name| (name.clone(), self.layers_dir().join(name), 0o644));
         let files =
             programs.into_iter().chain(layers).map(|(name, link, mode)| Ok((repository.target(&name)?, link, mode)));
         let files: Vec<(Target, PathBuf, u32)> = files.collect::<Result<_, ReleaseError>>()?;
+        self.reuse_own_program(&repository.target(&program_target("flynn-host", version))?);
+
         let total = files.iter().map(|(target, ..)| target.length).sum();
         let mut done = 0;
         for (target, ..) in &files {
@@ -151,12 +172,8 @@ impl Store {
         }
 
         fs::create_dir_all(dir.join(IMAGES)).map_err(ReleaseError::file("create", &dir))?;
-        for (target, link, mode) in &files {
-            let file = mirror.join(target.path());
-            let linked = fs::set_permissions(&file, Permissions::from_mode(*mode));
-            linked
-                .and_then(|()| replace(link, |new| fs::hard_link(&file, new)))
-                .map_err(ReleaseError::file("write", link))?;
+        for (target, path, mode) in &files {
+            link(&mirror.join(target.path()), path, *mode)?;
         }
         for (name, artifact) in self.locate(manifest) {
             write(&dir.join(format!("{IMAGES}/{name}.json")), &serde_json::to_vec(&artifact).expect("valid JSON"))?;
@@ -164,6 +181,48 @@ impl Store {
         repository.metadata().try_for_each(|(name, content)| write(&mirror.join(name), content))?;
         write(&dir.join(MANIFEST), &content)?;
         sync_parent(&dir).map_err(ReleaseError::file("write", &dir))
+    }
+
+    /// The installer has downloaded the program that now downloads the release. The download verifies the copy like any other.
+    fn reuse_own_program(&self, daemon: &Target) {
+        let own = Path::new("/proc/self/exe");
+        let path = self.mirror_dir().join(daemon.path());
+        if !path.exists() && file_sha256(own).is_ok_and(|(_, sha256)| sha256 == daemon.sha256) {
+            let _ = fs::copy(own, path.with_added_extension("partial")); // the download completes it
+        }
+    }
+
+    /// Returns the ids of the layers to download. Fails if a bundle lacks one that the cluster uses.
+    fn select_layers(
+        &self,
+        manifest: &Manifest,
+        source: &Source,
+        selection: &Selection,
+    ) -> Result<BTreeSet<String>, ReleaseError> {
+        let optional = manifest.optional_targets();
+        let mut layers = manifest.layers();
+        layers.retain(|id| !optional.contains_key(id) || self.has_layer(id));
+
+        let usage = match selection {
+            Selection::Layers(ids) => return Ok(&layers | &(ids & &manifest.layers())),
+            Selection::InUse(usage) => usage,
+        };
+        for (image, ids) in usage.layers_in(manifest) {
+            let is_missing =
+                |id| !layers.contains(id) && optional.get(id).is_some_and(|target| !source.may_have(target));
+            if ids.iter().any(is_missing) {
+                let (origin, bundle) = (source.to_string(), full_bundle_name(manifest.version));
+                return Err(ReleaseError::NotInBundle { origin, image: image.to_owned(), bundle });
+            }
+            layers.extend(ids);
+        }
+
+        // A host can come back only to its own repository, so it takes all that a bundle or another repository offers.
+        let own = self.repository()?.map(|location| Source::parse(&location).to_string());
+        if own != Some(source.to_string()) {
+            layers.extend(optional.into_iter().filter(|(_, target)| source.may_have(target)).map(|(id, _)| id));
+        }
+        Ok(layers)
     }
 
     /// Waits until no other process or task downloads or installs.
@@ -176,9 +235,13 @@ impl Store {
 
     /// Returns the images of a downloaded release.
     pub(crate) fn images(&self, version: Version) -> Result<BTreeMap<String, Artifact>, ReleaseError> {
+        Ok(self.locate(self.manifest(version)?))
+    }
+
+    fn manifest(&self, version: Version) -> Result<Manifest, ReleaseError> {
         let path = self.release_dir(version).join(MANIFEST);
         let manifest = fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?));
-        Ok(self.locate(manifest.map_err(ReleaseError::file("read", &path))?))
+        manifest.map_err(ReleaseError::file("read", &path))
     }
 
     /// Fills in the images' addresses. The controller recognises an image by its URI, so that has no version.
@@ -229,6 +292,12 @@ impl Store {
 
 fn write(path: &Path, content: &[u8]) -> Result<(), ReleaseError> {
     AtomicFile::new(path).write(content).map_err(ReleaseError::file("write", path))
+}
+
+/// Gives a file of the mirror its second name.
+fn link(file: &Path, path: &Path, mode: u32) -> Result<(), ReleaseError> {
+    let permitted = fs::set_permissions(file, Permissions::from_mode(mode));
+    permitted.and_then(|()| replace(path, |new| fs::hard_link(file, new))).map_err(ReleaseError::file("write", path))
 }
 
 /// Replaces a link atomically.

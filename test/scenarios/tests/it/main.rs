@@ -50,6 +50,7 @@ mod hosts_keep_their_identity;
 mod images_are_pushed;
 mod jobs_have_their_own_users;
 mod keys_are_rotated;
+mod layers_are_downloaded_on_first_use;
 mod newcomers_use_the_dashboard;
 mod one_command_makes_a_cluster;
 mod one_host_runs_jobs;

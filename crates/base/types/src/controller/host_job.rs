@@ -8,6 +8,7 @@ use super::{App, JOB_NUMBER, ProcessPort, ProcessType, Release, release_meta};
 use crate::host::{ContainerConfig, Job, Port, VolumeBinding, metadata};
 use crate::id::{HostId, JobId};
 use crate::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
+use crate::parts;
 use crate::source::receiver_stop_timeout;
 
 /// Partition of the platform's own jobs.
@@ -36,9 +37,10 @@ impl JobTemplate<'_> {
         let id = JobId::new(host, uuid).as_str().to_owned();
         let images = self.artifacts.iter().filter(|artifact| artifact.kind == FLYNN);
         let whole = images.filter(|it| it.manifest.as_ref().is_some_and(|manifest| manifest.rootfs.len() == 1));
+        let chosen = parts::chosen_by(self.artifacts);
         Some(Job {
             metadata: self.metadata(),
-            mountspecs: whole.flat_map(Artifact::mountspecs).collect(),
+            mountspecs: whole.flat_map(|image| parts::mountspecs(image, chosen.as_ref())).collect(),
             resources: process.resources.clone(),
             partition: if self.app.is_system() { SYSTEM_PARTITION.into() } else { String::new() },
             config: self.config(process, &id, volumes),

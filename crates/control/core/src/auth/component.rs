@@ -45,6 +45,7 @@ const RECEIVER: &[&str] = &[
     "GET /upload-permission",
     "POST /apps/{app}/builds",
     "POST /apps/{app}/deploy",
+    "POST /apps/{app}/downloads",
     "POST /apps/{app}/host-keys",
     "POST /apps/{app}/jobs",
     "POST /apps/{app}/jobs/{job}/attach",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job, Mountspec, metadata};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
+use flynn_types::parts::{self, PARTS};
 
 /// Returns the host job, without volumes. If `attached`, a client will write to its standard input.
 pub(super) fn job(id: &str, app: &App, release: &Release, artifacts: &[Artifact], new: &NewJob, attached: bool) -> Job {
@@ -16,7 +17,7 @@ pub(super) fn job(id: &str, app: &App, release: &Release, artifacts: &[Artifact]
     let mounts = release.processes.get(&new.mounts_from).map(|process| process.mounts.clone()).unwrap_or_default();
     Job {
         id: id.to_owned(),
-        mountspecs: mountspecs(artifacts),
+        mountspecs: mountspecs(artifacts, new),
         metadata: job_metadata(app, release, new),
         resources,
         partition: new.partition.clone(),
@@ -45,10 +46,11 @@ fn entrypoint(artifacts: &[Artifact]) -> ImageEntrypoint {
     entrypoints.next().cloned().unwrap_or_default()
 }
 
-fn mountspecs(artifacts: &[Artifact]) -> Vec<Mountspec> {
+fn mountspecs(artifacts: &[Artifact], new: &NewJob) -> Vec<Mountspec> {
+    let chosen = new.meta.get(PARTS).map(|list| parts::parse(list)).or_else(|| parts::chosen_by(artifacts));
     let has_one_root = |artifact: &&Artifact| artifact.manifest.as_ref().is_some_and(|image| image.rootfs.len() == 1);
     let images = artifacts.iter().filter(|artifact| artifact.kind == "flynn").filter(has_one_root);
-    images.flat_map(Artifact::mountspecs).collect()
+    images.flat_map(|image| parts::mountspecs(image, chosen.as_ref())).collect()
 }
 
 fn job_metadata(app: &App, release: &Release, new: &NewJob) -> BTreeMap<String, String> {

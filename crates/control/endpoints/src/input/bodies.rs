@@ -15,6 +15,7 @@ use flynn_types::maintenance::{NewPatch, NewRemoval, NewUpdate};
 use flynn_types::notification::{NewChannel, NotificationSettings};
 use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
+use flynn_types::parts::NewDownload;
 use flynn_types::router::{Route, RoutePolicy};
 use flynn_types::setup::{DnsZone, PlatformCertificates};
 use flynn_types::source::{BuildProgress, HostKey, RepositorySettings, Source};
@@ -282,6 +283,7 @@ bodies! {
     ];
     DnsZone: [], [("name", SHORT), ("provider", SHORT), ("env", TEXT_MAP), ("name_servers", NAMES)];
     PlatformCertificates: [], [("contact_email", SHORT), ("directory_url", Kind::Text(512)), ("terms_of_service_agreed", BOOL)];
+    NewDownload: [], [("provider", SHORT), ("artifacts", NAMES), ("parts", NAMES)];
     NewUpdate: [], [("version", SHORT)];
     NewPatch: [], [("hosts", NAMES), ("reboot", BOOL)];
     NewRemoval: [], [("force", BOOL), ("accepted_losses", TEXTS)];

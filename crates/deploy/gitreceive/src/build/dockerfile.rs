@@ -15,6 +15,7 @@ use flynn_types::controller::{NewJob, VolumeReq};
 use flynn_types::error::with_causes;
 use flynn_types::id::{AppId, ArtifactId};
 use flynn_types::image::ImageLayer;
+use flynn_types::parts::Parts;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::build::choose_builder::DockerfileError;
 use crate::build::docker_receive_client;
 use crate::build::dockerfile_cache::{self, BuildCache};
-use crate::build::job_callback_api::{Progress, Report, StageJob};
+use crate::build::job_callback_api::{BuildJobApi, Progress, Report, StageJob};
 use crate::build::run_job::{BuildContext, run};
 use crate::build::source_scan::DockerSource;
 use crate::error::ReceiveError;
@@ -232,9 +233,11 @@ impl DockerfileBuild<'_> {
         // The other fields are for buildpacks and include secrets, which `RUN` commands could read.
         let order = BuildOrder { app_id: self.context.app.id.clone(), ..BuildOrder::default() };
         self.running_job = Some((progress, stage_plan.keys.clone()));
-        let result = run(self.context, order, Some(stage_job), job).await;
+        let api =
+            BuildJobApi::open(self.context.config, order, Some(stage_job), Parts::new(), self.context.request).await;
+        let result = run(self.context, &api.map_err(ReceiveError::Listen)?, job).await;
         let layers = self.record_progress();
-        result.map(|_| layers)
+        result.map(|()| layers)
     }
 
     /// Adds the last job's finished steps to the cache and returns its layers.

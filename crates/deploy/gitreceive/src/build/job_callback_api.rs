@@ -19,6 +19,7 @@ use flynn_http::{Failure, Json, ServerOptions};
 use flynn_types::build::{BuildOrder, BuildResult, FOLDER, NewLayer};
 use flynn_types::error::ApiError;
 use flynn_types::image::{ImageLayer, LAYER_TYPE};
+use flynn_types::parts::Parts;
 use flynn_types::secret::Secret;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use http::Method;
@@ -86,6 +87,9 @@ struct ApiState {
     closed: CancellationToken,
     result: Mutex<Option<BuildResult>>,
     secrets: Mutex<Vec<String>>,
+    /// The parts of the stack that the job lacks.
+    absent_parts: Parts,
+    requested_parts: Mutex<Parts>,
 }
 
 impl BuildJobApi {
@@ -93,6 +97,7 @@ impl BuildJobApi {
         config: &Config,
         order: BuildOrder,
         stage_job: Option<StageJob>,
+        absent_parts: Parts,
         request: &DeployRequest,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0)).await?;
@@ -108,6 +113,8 @@ impl BuildJobApi {
             closed: closed.clone(),
             result: Mutex::default(),
             secrets: Mutex::default(),
+            absent_parts,
+            requested_parts: Mutex::default(),
         });
         let secret = format!("/{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let api = Router::new()
@@ -118,6 +125,7 @@ impl BuildJobApi {
             .route("/folders/{id}/files", get(get_changed_files))
             .route("/cache", get(get_cache).put(put_cache))
             .route("/layer/{id}", put(add_layer))
+            .route("/parts", get(get_absent_parts).post(ask_for_parts))
             .route("/secrets", post(ask_for_secrets))
             .route("/result", post(finish))
             .route("/alive", get(alive))
@@ -140,6 +148,11 @@ impl BuildJobApi {
         })
     }
 
+    /// Returns the absent parts that the job has asked for.
+    pub(crate) fn requested_parts(&self) -> Parts {
+        &*self.state.requested_parts.lock() & &self.state.absent_parts
+    }
+
     /// Takes the result that the job reported.
     pub(crate) fn report(&self) -> Option<Report> {
         let result = self.state.result.lock().take()?;
@@ -149,6 +162,14 @@ impl BuildJobApi {
 
 async fn get_order(State(state): State<Arc<ApiState>>) -> axum::Json<BuildOrder> {
     axum::Json(state.order.clone())
+}
+
+async fn get_absent_parts(State(state): State<Arc<ApiState>>) -> axum::Json<Parts> {
+    axum::Json(state.absent_parts.clone())
+}
+
+async fn ask_for_parts(State(state): State<Arc<ApiState>>, Json(parts): Json<Parts>) {
+    *state.requested_parts.lock() = parts;
 }
 
 async fn get_folders(State(state): State<Arc<ApiState>>) -> axum::Json<BTreeMap<String, String>> {

@@ -12,3 +12,4 @@ pub(crate) mod slug;
 pub(crate) mod source_scan;
 pub(crate) mod source_tar;
 pub(crate) mod stack_images;
+pub(crate) mod stack_parts;

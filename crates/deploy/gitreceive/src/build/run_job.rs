@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use flynn_types::build::{BUILD_URL, BuildOrder};
+use flynn_types::build::BUILD_URL;
 use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::metadata;
 use flynn_types::resource::{Resource, ResourceType, Resources};
 
-use crate::build::job_callback_api::{BuildJobApi, Report, StageJob};
+use crate::build::job_callback_api::BuildJobApi;
 use crate::config::Config;
 use crate::deploy::next_release::BUILDER;
 use crate::deploy_request::DeployRequest;
@@ -33,15 +33,9 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) out: &'a Output,
 }
 
-/// Adds the settings that all builds share to `job` and runs it. Returns the slug, if the job built one.
-pub(crate) async fn run(
-    context: &BuildContext<'_>,
-    order: BuildOrder,
-    stage_job: Option<StageJob>,
-    job: NewJob,
-) -> Result<Option<Report>, ReceiveError> {
-    let BuildContext { config, app, previous, request, out } = context;
-    let api = BuildJobApi::open(config, order, stage_job, request).await.map_err(ReceiveError::Listen)?;
+/// Adds the settings that all builds share to `job` and runs it. `api` has its results afterwards.
+pub(crate) async fn run(context: &BuildContext<'_>, api: &BuildJobApi, job: NewJob) -> Result<(), ReceiveError> {
+    let BuildContext { config, app, previous, out, .. } = context;
     let mut env = config.build_env.to_prefixed();
     env.extend(job.env);
     env.insert(BUILD_URL.to_owned(), api.url.expose().clone());
@@ -65,7 +59,7 @@ pub(crate) async fn run(
     .await
     .map_err(ReceiveError::Job)?
     {
-        0 => Ok(api.report()),
+        0 => Ok(()),
         status => Err(ReceiveError::Build(status)),
     }
 }

@@ -3,10 +3,12 @@
 use flynn_types::build::{BuildOrder, BuildResult, KEEPS_WORKSPACE, MIN_FILE_TIME};
 use flynn_types::controller::{NewJob, Release, release_meta};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
+use flynn_types::parts::{self, PARTS, Parts};
 
-use crate::build::job_callback_api::{Report, layer_url};
+use crate::build::job_callback_api::{BuildJobApi, Report, layer_url};
 use crate::build::run_job::{BuildContext, run};
 use crate::build::stack_images::Stack;
+use crate::build::stack_parts;
 use crate::config::Config;
 use crate::deploy::next_release;
 use crate::error::{ReceiveError, controller_error};
@@ -21,6 +23,18 @@ pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(
         out.print_line(&hint);
     }
     let env = next_release::env(*previous, &request.changes);
+    let last_slug = last_slug(config, *previous).await?;
+    let builder = config.controller.artifact(stack.builder.as_str()).await;
+    let offered = parts::offered_by(&builder.map_err(controller_error("find the stack"))?.unwrap_or_default());
+    let mut chosen = stack_parts::initial(&offered, &env, last_slug.as_ref())?;
+
+    // The hosts have what the app's last build has used.
+    let has_same_stack = previous.and_then(|release| release.artifact_ids.first()) == Some(&stack.runner.to_string());
+    let has_same_parts = chosen == parts::chosen_by(last_slug.as_slice());
+    if !(has_same_stack && has_same_parts) && chosen != Some(Parts::new()) {
+        stack_parts::download(context, stack, chosen.as_ref(), &chosen.clone().unwrap_or_default()).await?;
+    }
+
     let order = BuildOrder {
         app_id: app.id.clone(),
         app_name: app.name.clone(),
@@ -30,7 +44,7 @@ pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(
         env,
         ssh_client_key: config.ssh_client_key.expose().clone(),
         ssh_client_hosts: config.ssh_client_hosts.clone(),
-        layers: last_layers(config, *previous).await?,
+        layers: reusable_layers(config, last_slug),
     };
     // The same commit may give other files when it is built again. Browsers notice that only by a later time.
     let rebuilt = previous.filter(|release| release.meta.get(release_meta::COMMIT) == Some(&request.revision));
@@ -42,24 +56,55 @@ pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(
         args: ["/usr/bin/flynn-system", "build"].map(str::to_owned).into(),
         ..NewJob::default()
     };
-    let report = run(context, order, None, job).await?.ok_or(ReceiveError::NoResult)?;
+
+    // Each round adds a part, so this ends.
+    let report = loop {
+        let absent = chosen.as_ref().map(|chosen| &offered - chosen).unwrap_or_default();
+        let api =
+            BuildJobApi::open(config, order.clone(), None, absent, request).await.map_err(ReceiveError::Listen)?;
+        let mut job = job.clone();
+        job.meta.extend(metadata_of(chosen.as_ref()));
+        run(context, &api, job).await?;
+
+        let requested = api.requested_parts();
+        let Some(chosen) = chosen.as_mut().filter(|_| !requested.is_empty()) else {
+            break api.report().ok_or(ReceiveError::NoResult)?;
+        };
+        out.print_line(&format!("-----> Adding {} to the app's stack", stack_parts::to_text(&requested)));
+        chosen.extend(requested.iter().cloned());
+        stack_parts::download(context, stack, Some(chosen), &requested).await?;
+    };
+
     out.waits_for("the image to be stored");
-    let slug = create_artifact(config, &report.result).await?;
+    let slug = create_artifact(config, &report.result, chosen.as_ref()).await?;
     Ok((report, vec![stack.runner.to_string(), slug]))
 }
 
-/// Returns the layers of the app's current slug, if they are in this blob store.
-async fn last_layers(config: &Config, previous: Option<&Release>) -> Result<Vec<ImageLayer>, ReceiveError> {
-    let Some(slug) = previous.and_then(|release| release.artifact_ids.get(1)) else { return Ok(Vec::new()) };
-    let slug = config.controller.artifact(slug).await.map_err(controller_error("find the last slug"))?;
+async fn last_slug(config: &Config, previous: Option<&Release>) -> Result<Option<Artifact>, ReceiveError> {
+    let Some(slug) = previous.and_then(|release| release.artifact_ids.get(1)) else { return Ok(None) };
+    config.controller.artifact(slug).await.map_err(controller_error("find the last slug"))
+}
+
+/// Returns the layers of a slug, if they are in this blob store.
+fn reusable_layers(config: &Config, slug: Option<Artifact>) -> Vec<ImageLayer> {
     let slug = slug.filter(|slug| slug.layer_url_template == layer_url(&config.blobstore));
     let rootfs = slug.and_then(|slug| slug.manifest).and_then(|manifest| manifest.rootfs.into_iter().next());
-    Ok(rootfs.map(|rootfs| rootfs.layers).unwrap_or_default())
+    rootfs.map(|rootfs| rootfs.layers).unwrap_or_default()
+}
+
+fn metadata_of(chosen: Option<&Parts>) -> Option<(String, String)> {
+    chosen.map(|chosen| (PARTS.to_owned(), parts::to_list(chosen)))
 }
 
 /// Returns the id of the image that was built.
-async fn create_artifact(config: &Config, result: &BuildResult) -> Result<String, ReceiveError> {
+async fn create_artifact(
+    config: &Config,
+    result: &BuildResult,
+    chosen: Option<&Parts>,
+) -> Result<String, ReceiveError> {
     let manifest = ImageManifest {
+        // Here, the choice travels with the slug into every release, export and backup.
+        meta: metadata_of(chosen).into_iter().collect(),
         entrypoints: [(DEFAULT_ENTRYPOINT.to_owned(), result.entrypoint.clone())].into(),
         rootfs: vec![ImageRootfs { platform: Some(ImagePlatform::default()), layers: result.layers.clone() }],
         ..ImageManifest::default()

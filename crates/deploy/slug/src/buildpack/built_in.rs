@@ -7,10 +7,13 @@ use flynn_receiver_client::FileError;
 use super::{Buildpack, run_detect};
 use crate::dirs::BuildDirs;
 use crate::hook::Hooks;
+use crate::stack_parts::AbsentParts;
 use crate::{BuildError, output};
 
 /// How many of the app's top-level files to list when detection fails.
 const SHOWN_NAMES: usize = 12;
+/// The buildpacks that run the one of Node.js.
+const BUILD_ASSETS: [&str; 3] = ["laravel", "python", "ruby"];
 
 /// One line of the file `order`: a buildpack's name and the files that it looks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,12 +36,24 @@ impl BuiltIn {
             })
             .collect())
     }
+
+    /// Returns this buildpack's name, and that of Node.js if this one will run it for the app's assets.
+    fn with_assets(&self, app: &Path) -> Vec<String> {
+        let builds_assets = BUILD_ASSETS.contains(&self.name.as_str()) && app.join("package.json").exists();
+        [self.name.clone()].into_iter().chain(builds_assets.then(|| "nodejs".to_owned())).collect()
+    }
 }
 
 /// Returns the first buildpack that detects the app. An app with an empty `.buildpacks` may do without a buildpack.
-pub(super) fn choose(all: &[BuiltIn], dirs: &BuildDirs, hooks: &Hooks) -> Result<Option<Buildpack>, BuildError> {
+pub(super) fn choose(
+    all: &[BuiltIn],
+    dirs: &BuildDirs,
+    absent: &AbsentParts,
+    hooks: &Hooks,
+) -> Result<Option<Buildpack>, BuildError> {
     for built_in in all {
         if let Some(detected) = run_detect(&built_in.dir, dirs, hooks)? {
+            absent.require_for_buildpacks(&built_in.with_assets(&dirs.app))?;
             output::title(format_args!("{detected} app detected"));
             return Ok(Some(Buildpack { dir: built_in.dir.clone(), detected }));
         }

@@ -10,6 +10,7 @@ use super::{Buildpack, hook_name, run_detect};
 use crate::dirs::{BuildDirs, name};
 use crate::hook::Hooks;
 use crate::procfile::ProcessConfig;
+use crate::stack_parts::AbsentParts;
 use crate::{BuildError, output};
 
 /// These buildpacks install nothing, and apps of all languages have their files.
@@ -20,6 +21,7 @@ pub(super) fn build(
     first: Buildpack,
     all: &[BuiltIn],
     dirs: &BuildDirs,
+    absent: &AbsentParts,
     hooks: &mut Hooks,
 ) -> Result<String, BuildError> {
     // The build may generate files of further languages, so detection comes first.
@@ -52,6 +54,7 @@ pub(super) fn build(
         }
 
         if is_needed(&other, dirs, hooks)? {
+            absent.require_for_buildpacks(std::slice::from_ref(&other_name))?;
             output::title(format_args!("{} app detected", other.detected));
             other.compile_and_release(dirs, hooks).inspect_err(|_| {
                 output::warning(format_args!("To build only {0}, add a file .buildpacks with the line {0}.", built[0]));

@@ -14,6 +14,7 @@ use flynn_types::build::BuildOrder;
 
 use crate::dirs::{BuildDirs, name};
 use crate::hook::Hooks;
+use crate::stack_parts::AbsentParts;
 use crate::{BuildError, output, user};
 
 use built_in::BuiltIn;
@@ -31,13 +32,20 @@ struct Buildpack {
 ///
 /// `BUILDPACK_URL` takes precedence, then the list in `.buildpacks`, then the first built-in buildpack that detects the
 /// app, with any other language that the app needs.
-pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Result<String, BuildError> {
+pub(crate) fn run(
+    order: &BuildOrder,
+    dirs: &BuildDirs,
+    absent: &AbsentParts,
+    hooks: &mut Hooks,
+) -> Result<String, BuildError> {
     let built_in = BuiltIn::list(&dirs.buildpacks)?;
     let named = if order.buildpack_url.is_empty() {
         read_buildpacks_file(&dirs.app)?
     } else {
         vec![order.buildpack_url.trim().to_owned()]
     };
+    require_parts_of_named(&named, &built_in, dirs, absent)?;
+
     // Apps from Heroku may name a buildpack of their own for this file.
     if dirs.app.join("Aptfile").is_file() && !named.iter().any(|name| name.contains("apt")) {
         Buildpack { dir: dirs.buildpacks.join("apt"), detected: String::new() }.compile_and_release(dirs, hooks)?;
@@ -45,9 +53,9 @@ pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Re
 
     let mut last = String::new();
     if named.is_empty()
-        && let Some(found) = built_in::choose(&built_in, dirs, hooks)?
+        && let Some(found) = built_in::choose(&built_in, dirs, absent, hooks)?
     {
-        last = languages::build(found, &built_in, dirs, hooks)?;
+        last = languages::build(found, &built_in, dirs, absent, hooks)?;
     }
     hooks.mark_buildpacks_as_named();
     for (index, url) in named.iter().enumerate() {
@@ -62,6 +70,26 @@ pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Re
         Buildpack { dir, detected }.compile_and_release(dirs, hooks)?;
     }
     Ok(last)
+}
+
+fn require_parts_of_named(
+    named: &[String],
+    built_in: &[BuiltIn],
+    dirs: &BuildDirs,
+    absent: &AbsentParts,
+) -> Result<(), BuildError> {
+    if dirs.app.join("Aptfile").is_file() {
+        absent.require_all()?;
+    }
+
+    let mut names = Vec::new();
+    for url in named {
+        match Location::parse(url, built_in)? {
+            Location::BuiltIn(dir) => names.push(name(&dir)),
+            Location::Remote(_) => absent.require_all()?,
+        }
+    }
+    absent.require_for_buildpacks(&names)
 }
 
 /// Reads `.buildpacks`, which has one buildpack per line.

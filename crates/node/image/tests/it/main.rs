@@ -30,7 +30,7 @@ fn build(recipes: &Path, cache: &Path, name: &str) -> Artifact {
 /// Returns a recipe with one file of a package of Debian 13, and puts its key beside it.
 fn recipe_with_package(images: &Path, package: &str, from: &str) -> String {
     fs::copy(recipes().join("keys/debian-13.asc"), images.join("key.asc")).unwrap();
-    let stack = Recipe::load(&recipes(), "stack-run").unwrap().archive.unwrap();
+    let stack = Recipe::load(&recipes(), "stack").unwrap().archive.unwrap();
     let archive = toml::to_string(&Archive { signing_key: "key.asc".into(), ..stack }).unwrap();
     format!("[archive]\n{archive}[[layer]]\nfiles = [{{ path = '/a', package = '{package}', from = '{from}' }}]")
 }

@@ -229,7 +229,11 @@ impl LayerStore {
         let file = self.squashfs_path(id);
         let target = self.mount_path(id);
         fs::create_dir_all(&target).map_err(io("create directory", &target))?;
-        let opened = fs::File::open(&file).map_err(io("open", &file))?;
+        let opened = fs::File::open(&file).map_err(|err| match err.kind() {
+            // The file was a link into a release that has been deleted since.
+            io::ErrorKind::NotFound => LayerError::Mount { id: id.clone(), reason: err.to_string() },
+            _ => io("open", &file)(err),
+        })?;
         let device = LoopDevice::attach(&opened, true).map_err(io("attach a loop device to", &file))?;
         mount::squashfs(&device.path, &target)
             .map_err(|err| LayerError::Mount { id: id.clone(), reason: err.to_string() })?;
@@ -311,8 +315,16 @@ impl LayerStore {
         pull.await
     }
 
+    /// Writes the metadata of a layer whose data is in place, and registers the layer. Blocks.
+    pub(crate) fn record(&self, id: &str, file: LayerMetadata) -> io::Result<()> {
+        flynn_durable::sync_parent(&self.squashfs_path(id))?;
+        mount::write_atomically(&self.json_path(id), &serde_json::to_vec_pretty(&file)?)?;
+        self.add(id, file);
+        Ok(())
+    }
+
     /// Registers a layer whose files are complete.
-    pub(crate) fn add(&self, id: &str, file: LayerMetadata) {
+    fn add(&self, id: &str, file: LayerMetadata) {
         let layer = Layer { id: id.to_owned(), file, uses: AtomicUsize::new(0), mounted: Mutex::new(false) };
         let volume = layer.info();
         self.state.lock().insert(id.to_owned(), Arc::new(layer));

@@ -46,6 +46,13 @@ pub(super) async fn pull(
     }
     let verifier = Verifier::new(spec).map_err(|err| LayerError::Verify { url: spec.url.clone(), err })?;
     let pull = Pull { layers, spec, partial: partial_path(layers, spec) };
+    if scheme == "file"
+        && let Some(file) = source.release_file(spec).await.map_err(|err| LayerError::Download(Arc::new(err)))?
+        && pull.link_to(&file, verifier.clone()).await?
+    {
+        return Ok(());
+    }
+
     pull.check_space(verifier.missing_bytes())?;
     let mut transfer = pull.resume(verifier.clone()).await?;
     let resumed = transfer.verifier.seen_bytes() > 0;
@@ -113,6 +120,28 @@ impl Pull<'_> {
         }
     }
 
+    /// Verifies a file, and stores a link to it. Returns false for a file that can be mounted only as a padded copy.
+    async fn link_to(&self, path: &Path, mut verifier: Verifier) -> Result<bool, LayerError> {
+        let read = self.io("read", path);
+        let mut file = File::open(path).await.map_err(&read)?;
+        if file.metadata().await.map_err(&read)?.len() != verifier.missing_bytes().next_multiple_of(PADDING) {
+            return Ok(false);
+        }
+        hash_file(&mut file, &mut verifier).await.map_err(&read)?;
+        let metadata = self.verified_metadata(verifier)?;
+
+        // A hard link would not reach from the system's disk into a ZFS pool.
+        let (layers, id, path) = (self.layers.clone(), self.spec.id.clone(), path.to_owned());
+        let linked = flynn_tasks::blocking(move || {
+            let link = layers.squashfs_path(&id);
+            let _ = std::fs::remove_file(&link); // a leftover of an earlier attempt
+            std::os::unix::fs::symlink(path, link)?;
+            layers.record(&id, metadata)
+        });
+        linked.await.map_err(|_| LayerError::Stopped)?.map_err(self.io("store the layer in", &self.layers.dir))?;
+        Ok(true)
+    }
+
     /// Opens the partial file and hashes its content.
     async fn resume(&self, mut verifier: Verifier) -> Result<Transfer, LayerError> {
         let open = self.io("open", &self.partial);
@@ -124,14 +153,7 @@ impl Pull<'_> {
             .open(&self.partial)
             .await
             .map_err(&open)?;
-        let mut buffer = vec![0; BUFFER_BYTES];
-        while verifier.missing_bytes() > 0 {
-            let limit = usize::try_from(verifier.missing_bytes()).unwrap_or(usize::MAX).min(buffer.len());
-            match file.read(&mut buffer[..limit]).await.map_err(&open)? {
-                0 => break,
-                read => verifier.update(&buffer[..read]),
-            }
-        }
+        hash_file(&mut file, &mut verifier).await.map_err(&open)?;
         file.set_len(verifier.seen_bytes()).await.map_err(&open)?;
         Ok(Transfer { file, verifier })
     }
@@ -156,8 +178,12 @@ impl Pull<'_> {
                 }
             }
         }
-        let size_bytes = transfer.verifier.seen_bytes();
-        let hashes = transfer.verifier.clone().finish().map_err(|err| self.verify_error(err))?;
+        self.verified_metadata(transfer.verifier.clone())
+    }
+
+    fn verified_metadata(&self, verifier: Verifier) -> Result<LayerMetadata, LayerError> {
+        let size_bytes = verifier.seen_bytes();
+        let hashes = verifier.finish().map_err(|err| self.verify_error(err))?;
         Ok(LayerMetadata {
             format: METADATA_FORMAT,
             created_at: Utc::now().into(),
@@ -238,16 +264,11 @@ impl Pull<'_> {
         let partial = self.partial.clone();
         let opened = transfer.file.into_std().await;
         let installed = flynn_tasks::blocking(move || {
-            let squashfs = layers.squashfs_path(&id);
-            let json = layers.json_path(&id);
             opened.set_len(padded)?;
             opened.set_modified(std::time::SystemTime::now())?;
             opened.sync_all()?;
-            std::fs::rename(&partial, &squashfs)?;
-            flynn_durable::sync_parent(&squashfs)?;
-            mount::write_atomically(&json, &serde_json::to_vec_pretty(&file)?)?;
-            layers.add(&id, file);
-            Ok(())
+            std::fs::rename(&partial, layers.squashfs_path(&id))?;
+            layers.record(&id, file)
         });
         let result: io::Result<()> = installed.await.map_err(|_| LayerError::Stopped)?;
         result.map_err(self.io("store the layer in", &self.layers.dir))
@@ -260,6 +281,19 @@ impl Pull<'_> {
             warn!(path = %self.partial.display(), error = %err, "a partial layer could not be removed");
         }
     }
+}
+
+/// Reads a file to its end, or up to the layer's length.
+async fn hash_file(file: &mut File, verifier: &mut Verifier) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while verifier.missing_bytes() > 0 {
+        let limit = usize::try_from(verifier.missing_bytes()).unwrap_or(usize::MAX).min(buffer.len());
+        match file.read(&mut buffer[..limit]).await? {
+            0 => break,
+            read => verifier.update(&buffer[..read]),
+        }
+    }
+    Ok(())
 }
 
 /// Why a download attempt failed.

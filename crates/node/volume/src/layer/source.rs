@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 
 use async_trait::async_trait;
+use flynn_types::host::Mountspec;
 use tokio::io::{AsyncRead, AsyncSeekExt};
 
 /// A layer's bytes.
@@ -26,6 +27,12 @@ pub trait LayerSource: Send + Sync + 'static {
     /// Opens a layer whose `file://` address does not exist here, on a host that has it.
     async fn open_on_other_host(&self, _id: &str, _offset: u64) -> Option<LayerBody> {
         None
+    }
+
+    /// Returns the file of a layer in the host's store of releases, which may first download it. Such a file is mounted where
+    /// it is, so that the host stores the layer only once.
+    async fn release_file(&self, _layer: &Mountspec) -> io::Result<Option<PathBuf>> {
+        Ok(None)
     }
 }
 

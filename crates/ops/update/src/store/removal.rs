@@ -23,10 +23,7 @@ impl Store {
 
     /// Returns the ids of the layers that no downloaded release has.
     pub(crate) fn layers_without_release(&self) -> Result<BTreeSet<String>, ReleaseError> {
-        let files = fs::read_dir(self.layers_dir()).into_iter().flatten().flatten();
-        let mut layers: BTreeSet<_> =
-            files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".squashfs")?.to_owned())).collect();
-
+        let mut layers = self.layer_ids();
         for version in self.releases()?.downloaded {
             for layer in self.images(version)?.values().flat_map(|image| image.mountspecs()) {
                 layers.remove(&layer.id);
@@ -40,7 +37,7 @@ impl Store {
         let _lock = self.lock().await?;
         for id in self.layers_without_release()?.difference(in_use) {
             self.remove_target(&layer_target(id))?;
-            let path = self.layers_dir().join(layer_target(id));
+            let path = self.layer_path(id);
             fs::remove_file(&path).map_err(ReleaseError::file("delete", &path))?;
         }
         Ok(())

@@ -59,3 +59,11 @@ CROSS JOIN jsonb_each_text(r.env) AS old (name, id)
 JOIN jsonb_each(:'images') AS new (name, image) ON new.name = old.name
 WHERE a.name = 'gitreceive' AND a.deleted_at IS NULL AND artifact_id::text = old.id
   AND NOT EXISTS (SELECT FROM artifacts o WHERE o.uri = image->>'uri' AND o.deleted_at IS NULL);
+
+-- An app that was last pushed before an update runs on the image of an earlier release, which the new hosts lack.
+UPDATE release_artifacts base SET artifact_id = runner.artifact_id
+FROM artifacts old, releases r JOIN release_artifacts slug USING (release_id),
+  jsonb_each(:'images') AS new (name, image) JOIN artifacts runner ON runner.uri = image->>'uri' AND runner.deleted_at IS NULL
+WHERE base.release_id = r.release_id AND base.index = 0 AND slug.index = 1
+  AND old.artifact_id = base.artifact_id AND old.meta->>'flynn.component' LIKE 'slugrunner%'
+  AND new.name = format('SLUGRUNNER_%s_IMAGE_ID', CASE r.meta->>'slugrunner.stack' WHEN 'debian-13' THEN 13 ELSE 24 END);
