@@ -28,6 +28,7 @@ mod browser;
 mod commands;
 mod context;
 mod deploy;
+mod download;
 mod failure;
 mod interrupt;
 mod jobs;

@@ -70,9 +70,7 @@ impl Download {
 
         store.bin_dir = self.bin_dir.unwrap_or(store.bin_dir);
         let (repository, version) = self.release.resolve(&store).await?;
-        // A new host has no cluster yet, and this command also repairs a host whose cluster is down.
-        let usage = tokio::time::timeout(CLUSTER_TIMEOUT, read_usage(&impatient_cluster()?)).await;
-        download(&store, &repository, version, usage.ok().and_then(Result::ok).unwrap_or_default()).await?;
+        download(&store, &repository, version, read_usage_if_running().await?).await?;
         store.install(version).await?;
         match self.release.version {
             Some(Request::Exactly(version)) => store.set_pin(Some(version))?,
@@ -151,6 +149,16 @@ fn impatient_cluster() -> anyhow::Result<Cluster> {
 
 pub(super) async fn read_usage(cluster: &Cluster) -> anyhow::Result<Usage> {
     Usage::read(&cluster.controller().await?).await.context("ask which languages and engines the cluster uses")
+}
+
+/// A new host has no cluster yet, and a download also repairs a host whose cluster is down.
+async fn read_usage_if_running() -> anyhow::Result<Usage> {
+    let cluster = impatient_cluster()?;
+    let probe = async { anyhow::Ok(cluster.controller().await?.app("controller").await?) };
+    match tokio::time::timeout(CLUSTER_TIMEOUT, probe).await {
+        Ok(Ok(_)) => read_usage(&cluster).await,
+        _ => Ok(Usage::default()),
+    }
 }
 
 /// Downloads a release, from other hosts where they have its files.

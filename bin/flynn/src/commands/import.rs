@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::ProgressIo;
 use crate::usage::Arguments;
-use crate::{interrupt, output};
+use crate::{download, interrupt, output};
 
 pub(super) const HELP: &str = "usage: flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>] [--team <team>]
 
@@ -141,6 +141,7 @@ impl Import<'_> {
         if let Some(mut release) = self.contents.release.clone() {
             resources = self.databases(&mut release).await? + self.named_databases().await?;
             release.artifact_ids = self.image(&release).await?;
+            download::images(controller, &app.id, &release.artifact_ids, "the app's stack").await?;
             rename::release(&mut release, self.contents.app.service_prefix(), app.service_prefix());
             let new = Release {
                 id: String::new(),

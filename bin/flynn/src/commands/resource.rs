@@ -11,7 +11,7 @@ mod variables;
 use std::io::IsTerminal as _;
 use std::slice;
 
-use flynn_controller_client::{Client, ClientError};
+use flynn_controller_client::Client;
 use flynn_types::access::Action;
 use flynn_types::controller::{Resource, ResourceAttachment};
 use flynn_types::engine::{Engine, PLATFORM_SERVER, ResourceOptions, TenantId};
@@ -27,7 +27,7 @@ use crate::failure::Failure;
 use crate::status_line::Activity;
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
-use crate::{deploy, output, prompt};
+use crate::{deploy, download, output, prompt};
 
 pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource add <provider>... [--as <name>] [--dedicated] [--memory <size>] [--cache]
@@ -134,22 +134,7 @@ async fn download_engine(controller: &Client, app: &str, provider: &str) -> Resu
     }
 
     let request = NewDownload { provider: provider.to_owned(), ..NewDownload::default() };
-    let mut activity = None;
-    let show = |download| {
-        if activity.take().is_none() {
-            output::message(&format!(
-                "Downloading the engine of {provider}, which this cluster uses for the first time."
-            ));
-        }
-        activity = Some(Activity::begin(format!("Downloading: {download}")));
-    };
-    match controller.download(app, &request, show).await {
-        Err(ClientError::Status { status: 400, error }) => {
-            Err(Failure::new(format!("cannot download the engine of {provider}: {}", error.message)))
-        }
-        // The request for the resource meets any other obstacle too, and explains it better.
-        _ => Ok(()),
-    }
+    download::wait(controller, app, &request, &format!("the engine of {provider}")).await
 }
 
 /// Tells a person why the command may take a while.

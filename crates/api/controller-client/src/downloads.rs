@@ -1,6 +1,6 @@
 //! Downloads of languages and engines on first use.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flynn_types::parts::{Download, NewDownload};
 use http::Method;
@@ -19,8 +19,14 @@ impl Client {
         mut report: impl FnMut(Download),
     ) -> Result<(), ClientError> {
         let path = app_path(app, &["downloads"]);
+        let started_at = Instant::now();
         loop {
-            match self.http.send_json::<_, Download>(Method::POST, &path, request).await {
+            let waited_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            match self
+                .http
+                .send_json::<_, Download>(Method::POST, &path, &NewDownload { waited_ms, ..request.clone() })
+                .await
+            {
                 Ok(download) if download.is_finished() => return Ok(()),
                 Ok(download) => report(download),
                 // A controller of an earlier version lacks the endpoint, and its hosts have all layers.

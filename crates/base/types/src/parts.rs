@@ -4,6 +4,7 @@
 //! layers without a part. A job that makes no choice gets the whole image, as do all apps that were built before there were parts.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,9 +64,26 @@ pub struct NewDownload {
     pub provider: String,
     /// The ids of images.
     pub artifacts: Vec<String>,
-    /// The parts of these images, such as `python`. Without this field, the images are downloaded whole.
+    /// The parts of these images, such as `python`. Without this field, a slug among the images chooses, or else all count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<Vec<String>>,
+    /// The time since the first request for this download. An attempt that has failed before that is repeated.
+    pub waited_ms: u64,
+}
+
+/// The body of a host's `POST /host/layers`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LayerRequest {
+    pub ids: BTreeSet<String>,
+    /// See [`NewDownload::waited_ms`].
+    pub waited_ms: u64,
+}
+
+impl LayerRequest {
+    pub fn new(ids: impl IntoIterator<Item = String>, waited: Duration) -> Self {
+        Self { ids: ids.into_iter().collect(), waited_ms: u64::try_from(waited.as_millis()).unwrap_or(u64::MAX) }
+    }
 }
 
 /// The progress of a download. It has ended when both numbers are equal.

@@ -1,5 +1,6 @@
-//! The endpoints for the data of a database, and for a lost instance.
+//! The endpoints for the data of a database, for a lost instance, and for downloads.
 
+mod downloads;
 mod read_only;
 mod usage;
 
@@ -13,6 +14,7 @@ use flynn_store::{Error, Result};
 use flynn_types::access::Action;
 use flynn_types::database::DatabaseLimits;
 use flynn_types::engine::{InstanceName, ResourceOptions};
+use flynn_types::parts::NewDownload;
 use futures_util::TryStreamExt as _;
 
 use crate::give_up::give_up;
@@ -31,9 +33,9 @@ pub fn endpoints() -> Endpoints {
             "/apps/{app}/downloads",
             Permission::App(Action::Deploy),
             "Have all hosts download an engine or a language, and report the progress; repeat until it has finished",
-            crate::downloads::start,
+            downloads::start,
         )
-        .request::<flynn_types::parts::NewDownload>()
+        .request::<NewDownload>()
         .get(
             "/apps/{app}/resources/{id}/usage",
             Permission::App(Action::Read),

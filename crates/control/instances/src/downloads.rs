@@ -2,70 +2,50 @@
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::extract::State;
-use flynn_core::{ApiState, audit, hosts, resources};
-use flynn_endpoints::Input;
+use flynn_core::{ApiState, hosts};
 use flynn_store as store;
 use flynn_store::{ArtifactUuid, Result, invalid};
 use flynn_types::engine::Engine;
-use flynn_types::parts::{self, Download, NewDownload, Parts};
+use flynn_types::parts::{self, Download, Parts};
 use sqlx::PgConnection;
-
-use crate::server::image_of;
+use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) async fn start(
-    State(api): State<ApiState>,
-    Input(mut request): Input<NewDownload>,
-) -> Result<Json<Download>> {
-    // Clients ask several times a second. The build or the resource that follows has an entry of its own.
-    audit::with(|draft| draft.is_due = false);
-
-    let mut sql = api.sql().await?;
-    if !request.provider.is_empty() {
-        let provider = store::resource::get_provider(&mut sql, &request.provider).await?;
-        if let Some(engine) = resources::engine_of(&provider) {
-            request.artifacts.extend(image_of(&mut sql, engine).await?);
-        }
-    }
-
-    let layers = layers_of(&mut sql, &request.artifacts, request.parts.map(Parts::from_iter)).await?;
-    drop(sql);
-    advance(&api, &layers).await?.map(Json).map_err(|reason| invalid("", reason))
-}
-
 /// Waits until all hosts have the engine's image.
-pub(crate) async fn wait_for_engine(api: &ApiState, engine: &Engine) -> Result<()> {
-    let mut sql = api.sql().await?;
-    let image = Vec::from_iter(image_of(&mut sql, engine).await?);
-    let layers = layers_of(&mut sql, &image, None).await?;
-    drop(sql);
+pub(crate) async fn wait_for_engine(api: &ApiState, engine: &Engine, image: String) -> Result<()> {
+    let layers = layers_of(&mut *api.sql().await?, &[image], None).await?;
 
     let failed = |reason| invalid("", format!("cannot download the engine of {}: {reason}", engine.provider));
-    while !advance(api, &layers).await?.map_err(failed)?.is_finished() {
+    let started_at = Instant::now();
+    while !advance(api, &layers, started_at.elapsed()).await?.map_err(failed)?.is_finished() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-async fn layers_of(sql: &mut PgConnection, artifacts: &[String], chosen: Option<Parts>) -> Result<Vec<String>> {
-    let mut layers = Vec::new();
+pub(crate) async fn layers_of(
+    sql: &mut PgConnection,
+    artifacts: &[String],
+    chosen: Option<Parts>,
+) -> Result<Vec<String>> {
+    let mut images = Vec::new();
     for id in artifacts {
-        let image = store::artifact::get(sql, ArtifactUuid::parse(id)?).await?;
-        layers.extend(parts::mountspecs(&image, chosen.as_ref()).into_iter().map(|layer| layer.id));
+        images.push(store::artifact::get(sql, ArtifactUuid::parse(id)?).await?);
     }
-    Ok(layers)
+
+    let chosen = chosen.or_else(|| parts::chosen_by(&images));
+    Ok(images.iter().flat_map(|image| parts::mountspecs(image, chosen.as_ref())).map(|layer| layer.id).collect())
 }
 
 /// The inner error is a host's reason why it cannot get the layers.
-async fn advance(api: &ApiState, layers: &[String]) -> Result<Result<Download, String>> {
-    if layers.is_empty() {
+pub(crate) async fn advance(api: &ApiState, layers: &[String], waited: Duration) -> Result<Result<Download, String>> {
+    // A controller without discovery runs on its own, and has no hosts.
+    if api.discoverd().is_none() {
         return Ok(Ok(Download::default()));
     }
 
     let mut hosts = hosts::all(api).await?;
     hosts.sort_by(|a, b| a.id.cmp(&b.id));
-    Ok(flynn_host_client::download_on_all(hosts.iter().map(|host| &host.client), layers).await)
+    Ok(flynn_host_client::download_on_all(hosts.iter().map(|host| &host.client), layers, waited).await)
 }

@@ -51,10 +51,7 @@ pub(crate) async fn ensure(
     options: &ResourceOptions,
     password: &str,
 ) -> Result<PeerClient> {
-    // A new instance needs the image on all hosts, and leaves nothing behind if that cannot be had.
-    if find_app(&mut *api.sql().await?, &name.to_string()).await?.is_none() {
-        downloads::wait_for_engine(api, name.engine).await?;
-    }
+    download_image_unless_started(api, name).await?;
 
     // Two first resources may come at once. Closing the connection releases the lock.
     let mut sql = Lock::new(cluster::LOCK_CLASS, &name.to_string()).acquire(&api.pool).await?;
@@ -74,6 +71,20 @@ pub(crate) async fn ensure(
     }
     drop(sql);
     wait_for_primary(api, &component.name, START_TIMEOUT).await
+}
+
+/// A new instance needs its image on all hosts, and leaves nothing behind if that cannot be had.
+async fn download_image_unless_started(api: &ApiState, name: InstanceName) -> Result<()> {
+    let mut sql = api.sql().await?;
+    if let Some(app) = find_app(&mut sql, &name.to_string()).await?
+        && has_started(&store::formation::of_app(&mut sql, app.uuid()?).await?)
+    {
+        return Ok(());
+    }
+
+    let Some(image) = image_of(&mut sql, name.engine).await? else { return Ok(()) };
+    drop(sql);
+    downloads::wait_for_engine(api, name.engine, image).await
 }
 
 /// A cluster that was bootstrapped from a backup has an instance's app, but neither its jobs nor its images.

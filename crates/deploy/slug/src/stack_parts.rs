@@ -57,7 +57,7 @@ impl AbsentParts {
             // The variable `PATH` of the caller may lack the directory of `sleep`.
             let script =
                 format!("#!/bin/sh\necho {} >>{}\nexec /bin/sleep infinity\n", part.name, requests(dirs).display());
-            for program in part.run_programs.iter().chain(&part.build_programs) {
+            for program in part.run_programs.iter().chain(&part.build_programs).filter(|name| !name.contains('/')) {
                 let path = Path::new(PROGRAMS_DIR).join(program);
                 // Another part may have brought the program as its own dependency.
                 if !path.exists() {
@@ -180,6 +180,7 @@ mod tests {
         for (command, expected) in [
             ("sh -c 'java -jar app.jar'", "java"),
             ("./start", "php"),
+            ("/runner/php web", "php"),
             ("/app/tool && go", "python"),
             ("bin/server --node-id=1", ""),
         ] {

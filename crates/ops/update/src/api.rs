@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::SeekFrom;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
@@ -17,7 +18,7 @@ use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_release::{ReleaseError, Repository, Source, Version};
 use flynn_types::error::{ApiError, ErrorCode, with_causes};
 use flynn_types::id::is_path_safe;
-use flynn_types::parts::Download;
+use flynn_types::parts::{Download, LayerRequest};
 use http::{HeaderMap, StatusCode, header};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::ReaderStream;
@@ -141,11 +142,11 @@ async fn list_layers(State(state): State<Arc<ApiState>>) -> axum::Json<BTreeSet<
 
 async fn download_layers(
     State(state): State<Arc<ApiState>>,
-    flynn_http::Json(ids): flynn_http::Json<BTreeSet<String>>,
+    flynn_http::Json(request): flynn_http::Json<LayerRequest>,
 ) -> Result<axum::Json<Download>, Failure> {
     state
         .downloads
-        .advance(&ids)
+        .advance(&request.ids, Duration::from_millis(request.waited_ms))
         .map(axum::Json)
         .map_err(|reason| ApiError::new(ErrorCode::PreconditionFailed, reason).into())
 }

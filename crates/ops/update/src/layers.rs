@@ -9,7 +9,7 @@ use flynn_cluster_client::Cluster;
 use flynn_release::{ReleaseError, Source};
 use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::error::with_causes;
-use flynn_types::parts::Download;
+use flynn_types::parts::{Download, LayerRequest};
 use futures_util::future::join_all;
 use http::Method;
 use parking_lot::Mutex;
@@ -22,9 +22,9 @@ use crate::store::OptionalLayer;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers the layers that an operator brings to one host, and copies that have failed.
 const COPY_INTERVAL: Duration = Duration::from_secs(60);
-/// Those who wait for a download ask more often. An older failure would only mislead the next person who tries.
-const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
+/// This is longer than the wait for a single host, so that one that hangs does not hide the others.
+const MIRRORS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The downloads of this host. Cheap to clone.
 #[derive(Clone)]
@@ -49,7 +49,8 @@ impl LayerDownloads {
     pub async fn file(&self, id: &str) -> Result<Option<PathBuf>, String> {
         if !self.store.has_layer(id) {
             let ids = BTreeSet::from([id.to_owned()]);
-            while !self.advance(&ids)?.is_finished() {
+            let started_at = Instant::now();
+            while !self.advance(&ids, started_at.elapsed())?.is_finished() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             if self.store.has_layer(id) {
@@ -59,18 +60,14 @@ impl LayerDownloads {
         Ok(Some(self.store.layer_path(id)).filter(|path| path.exists()))
     }
 
-    /// Starts the download of the optional layers among these, unless it runs, and returns its progress. A failure is returned
-    /// once, and the next call tries again.
-    pub(crate) fn advance(&self, ids: &BTreeSet<String>) -> Result<Download, String> {
+    /// Starts the download of the optional layers among these, unless it runs, and returns its progress. Fails if an attempt has
+    /// failed while the caller has `waited`, and repeats an earlier one.
+    pub(crate) fn advance(&self, ids: &BTreeSet<String>, waited: Duration) -> Result<Download, String> {
         let mut layers = self.store.optional_layers().map_err(|err| with_causes(&err))?;
         layers.retain(|id, _| ids.contains(id));
 
         let mut transfers = self.transfers.lock();
-        transfers
-            .retain(|_, transfer| !matches!(transfer, Transfer::Failed { at, .. } if at.elapsed() > FAILURE_TIMEOUT));
-
         let mut download = Download::default();
-        let mut failure = None;
         let mut unstarted = BTreeMap::new();
         for (id, layer) in layers {
             let length = layer.target.length;
@@ -81,15 +78,9 @@ impl LayerDownloads {
                     download.done_bytes += (*done_bytes).min(length.saturating_sub(1))
                 }
                 _ if self.store.has_layer(&id) => download.done_bytes += length,
-                Some(Transfer::Failed { reason, .. }) => {
-                    failure = Some(reason.clone());
-                    transfers.remove(&id);
-                }
-                None => drop(unstarted.insert(id, layer)),
+                Some(Transfer::Failed { reason, at }) if at.elapsed() < waited => return Err(reason.clone()),
+                Some(Transfer::Failed { .. }) | None => drop(unstarted.insert(id, layer)),
             }
-        }
-        if let Some(reason) = failure {
-            return Err(reason);
         }
 
         if !unstarted.is_empty() {
@@ -102,7 +93,7 @@ impl LayerDownloads {
     }
 
     async fn transfer_all(&self, layers: BTreeMap<String, OptionalLayer>) {
-        let mirrors = tokio::time::timeout(HOST_TIMEOUT, self.cluster.mirrors(None)).await.unwrap_or_default();
+        let mirrors = tokio::time::timeout(MIRRORS_TIMEOUT, self.cluster.mirrors(None)).await.unwrap_or_default();
 
         // After a failure, the other layers would only wait for the same timeouts.
         let mut result = Ok(());
@@ -152,7 +143,7 @@ impl LayerDownloads {
             let mut missing: BTreeSet<_> = self.store.optional_layers().unwrap_or_default().into_keys().collect();
             missing.retain(|id| !self.store.has_layer(id));
             if !missing.is_empty()
-                && let Err(reason) = self.advance(&(&missing & &layers_of_hosts(&self.cluster).await))
+                && let Err(reason) = self.advance(&(&missing & &layers_of_hosts(&self.cluster).await), Duration::ZERO)
             {
                 debug!(reason, "cannot copy a layer from the other hosts");
             }
@@ -171,9 +162,10 @@ pub(crate) async fn layers_of_hosts(cluster: &Cluster) -> BTreeSet<String> {
 
 /// Has the other hosts start their copies now. One that misses this finds the layers within [`COPY_INTERVAL`].
 async fn offer_to_hosts(cluster: Cluster, ids: BTreeSet<String>) {
+    let request = LayerRequest::new(ids, Duration::ZERO);
     for host in cluster.hosts().await.unwrap_or_default() {
         let api = host.api.with_timeout(HOST_TIMEOUT);
-        if let Err(err) = api.send_json::<_, Download>(Method::POST, "/host/layers", &ids).await {
+        if let Err(err) = api.send_json::<_, Download>(Method::POST, "/host/layers", &request).await {
             debug!(host = %host.id, err = with_causes(&err), "cannot offer a layer");
         }
     }

@@ -8,6 +8,7 @@ use flynn_catalogue::Component;
 use flynn_cluster_client::{Cluster, HostReleases, UPDATE_SERVICE};
 use flynn_controller_client::{Client as Controller, ClientError};
 use flynn_release::Version;
+use flynn_types::deleted::DeletedObject;
 use flynn_types::error::with_causes;
 use tracing::{debug, info};
 
@@ -41,8 +42,14 @@ async fn prune(cluster: &Cluster, store: &Store, own_host: &str) -> Result<(), B
         info!(%version, "deleted an old release");
     }
 
-    if !store.layers_without_release()?.is_empty() {
-        store.remove_layers_except(&layers_in_use(&cluster.controller().await?).await?).await?;
+    if store.layers_without_release()?.is_empty() {
+        return Ok(());
+    }
+
+    // A deleted app may come back on its old stack, and the controller does not show its releases.
+    let controller = cluster.controller().await?;
+    if controller.deleted_objects().await?.iter().all(|object| object.kind != DeletedObject::APP) {
+        store.remove_layers_except(&layers_in_use(&controller).await?).await?;
     }
     Ok(())
 }

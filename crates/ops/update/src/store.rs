@@ -166,6 +166,7 @@ impl Store {
         let mut done = 0;
         for (target, ..) in &files {
             let mut report = |bytes| progress(Progress { done: done + bytes, total });
+            let _file_lock = self.lock_file(target).await?;
             repository.download(target, &mirror.join(target.path()), mirrors, &mut report).await?;
             done += target.length;
             progress(Progress { done, total });
@@ -173,6 +174,7 @@ impl Store {
 
         fs::create_dir_all(dir.join(IMAGES)).map_err(ReleaseError::file("create", &dir))?;
         for (target, path, mode) in &files {
+            let _file_lock = self.lock_file(target).await?;
             link(&mirror.join(target.path()), path, *mode)?;
         }
         for (name, artifact) in self.locate(manifest) {
@@ -225,9 +227,19 @@ impl Store {
         Ok(layers)
     }
 
-    /// Waits until no other process or task downloads or installs.
+    /// Waits until no other process or task downloads, installs or deletes a release.
     async fn lock(&self) -> Result<File, ReleaseError> {
-        let path = self.dir.join("lock");
+        self.lock_named("lock").await
+    }
+
+    /// Waits until nobody else downloads this file. The first use of a language thus need not wait for a whole release. Files
+    /// share a few locks, which then need no cleaning up.
+    async fn lock_file(&self, target: &Target) -> Result<File, ReleaseError> {
+        self.lock_named(&format!(".lock-{:.1}", target.sha256)).await
+    }
+
+    async fn lock_named(&self, name: &str) -> Result<File, ReleaseError> {
+        let path = self.dir.join(name);
         let failed = ReleaseError::file("lock", &path);
         let file = File::create(&path).map_err(&failed)?;
         flynn_tasks::blocking(move || file.lock().map(|()| file)).await.flatten().map_err(failed)

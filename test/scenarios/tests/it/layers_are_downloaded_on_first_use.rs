@@ -179,7 +179,8 @@ mod slow {
         servers.run(0, &format!("{SECOND}/install-flynn --repo file://$PWD/repository")).unwrap();
         start_daemons(&servers);
         let (is_restored, output) = restore(&servers, backup.path());
-        assert!(is_restored && output.contains("downloading the image valkey"), "{output}");
+        assert!(is_restored, "{output}");
+        assert_contains(&output, &["downloading the image slugrunner", "downloading the image valkey"]);
         servers.platform.wait_for_response("shop", "node", CHANGE_TIMEOUT).unwrap();
         servers.platform.cluster.down().unwrap();
     }

@@ -13,7 +13,7 @@ use flynn_types::engine::{DATABASES, Engine, IMAGE_OVERRIDE, PLATFORM_SERVER, PL
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
-use crate::{attach, deploy, output, prompt};
+use crate::{attach, deploy, download, output, prompt};
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let controller = &context.controller().await?;
@@ -23,6 +23,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let (old_image, new_image) = (image(controller, PLATFORM_VERSION).await?, image(controller, engine.version).await?);
     let step = async |words: &[&str]| run_step(controller, &new_image, words).await;
 
+    if is_rollback {
+        download::images(controller, PLATFORM_SERVER, std::slice::from_ref(&old_image), "PostgreSQL 15").await?;
+    }
     if step(&["version"]).await?.trim() != target {
         output::print_line(&format!("Rehearsing with PostgreSQL {target} on a copy..."))?;
         let started = Instant::now();

@@ -283,7 +283,7 @@ bodies! {
     ];
     DnsZone: [], [("name", SHORT), ("provider", SHORT), ("env", TEXT_MAP), ("name_servers", NAMES)];
     PlatformCertificates: [], [("contact_email", SHORT), ("directory_url", Kind::Text(512)), ("terms_of_service_agreed", BOOL)];
-    NewDownload: [], [("provider", SHORT), ("artifacts", NAMES), ("parts", NAMES)];
+    NewDownload: [], [("provider", SHORT), ("artifacts", NAMES), ("parts", NAMES), ("waited_ms", COUNT)];
     NewUpdate: [], [("version", SHORT)];
     NewPatch: [], [("hosts", NAMES), ("reboot", BOOL)];
     NewRemoval: [], [("force", BOOL), ("accepted_losses", TEXTS)];

@@ -28,10 +28,8 @@ pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(
     let offered = parts::offered_by(&builder.map_err(controller_error("find the stack"))?.unwrap_or_default());
     let mut chosen = stack_parts::initial(&offered, &env, last_slug.as_ref())?;
 
-    // The hosts have what the app's last build has used.
-    let has_same_stack = previous.and_then(|release| release.artifact_ids.first()) == Some(&stack.runner.to_string());
-    let has_same_parts = chosen == parts::chosen_by(last_slug.as_slice());
-    if !(has_same_stack && has_same_parts) && chosen != Some(Parts::new()) {
+    // The hosts have the base of the stack from the start. They may lack an app's earlier parts after a restore or an import.
+    if chosen != Some(Parts::new()) {
         stack_parts::download(context, stack, chosen.as_ref(), &chosen.clone().unwrap_or_default()).await?;
     }
 

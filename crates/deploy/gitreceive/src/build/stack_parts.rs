@@ -52,7 +52,7 @@ pub(crate) fn initial(
     }
 }
 
-/// Waits until all hosts have these parts of the stack's images. `new` are those that the app has not used before.
+/// Waits until all hosts have these parts of the stack's images. Messages name those in `new`.
 pub(crate) async fn download(
     context: &BuildContext<'_>,
     stack: &Stack,

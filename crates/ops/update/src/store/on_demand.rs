@@ -49,7 +49,7 @@ impl Store {
         origin: &Source,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), ReleaseError> {
-        let _lock = self.lock().await?;
+        let _lock = self.lock_file(target).await?;
         let file = self.mirror_dir().join(target.path());
         origin.download(target, &file, mirrors, progress).await?;
         link(&file, &self.layers_dir().join(&target.name), 0o644)
