@@ -201,7 +201,10 @@ impl Clients {
                 continue;
             }
             let request = Request::get("https://localhost/").body(Empty::new()).expect("a request");
-            match sender.try_send_request(request).await {
+            let response = sender.try_send_request(request);
+            // A request that is queued while another thread ends the connection comes back only when all senders are gone.
+            drop(sender);
+            match response.await {
                 Ok(response) if response.status() != StatusCode::OK => return Err(response.status().to_string()),
                 Ok(response) => {
                     let body = response.into_body().collect().await.map_err(|err| format!("body: {err:?}"))?;
