@@ -139,8 +139,8 @@ fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
 
 /// Does the guide's steps after the backup, and returns the update's state when it has ended.
 fn update_step_by_step(servers: &Servers, version: &str) -> Value {
-    // The first host takes the way of docs/operations/update.md instead.
-    servers.install(0, version).unwrap();
+    // The first host takes the way of docs/operations/update.md instead. It needs the full bundle for PostgreSQL 15.
+    servers.run(0, &format!("cd {version}; ./install-flynn --tarball flynn-{version}-full.tar")).unwrap();
     for host in [1, 2] {
         servers.run(host, &format!("install {version}/flynn-host /usr/local/bin; flynn-host download")).unwrap();
     }
