@@ -39,6 +39,9 @@ const EXPECTED_ERRORS: [&str; 5] = [
     "is being accessed by other users",
     "cannot drop the currently open",
 ];
+/// Since version 16, PostgreSQL accepts as the grantor of a role only that role's administrator, or the server's first user. The
+/// first user of a dump is an ordinary superuser here. Roles are granted before the dump connects to its first database.
+const WITHOUT_GRANTORS: &str = r"LC_ALL=C sed '1,/^\\connect / s/^\(GRANT .*\) GRANTED BY .*;$/\1;/'";
 const MAX_REPORTED_ERRORS: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,8 +126,9 @@ impl Server {
         let loading = || "load the databases of the backup".to_owned();
         let log = self.dir.join("load.log");
         let checks = if strictness == Strictness::Fail { r#"| LC_ALL=C awk "$CHECKS""# } else { "" };
-        let mut psql =
-            self.bash(&format!("set -o pipefail; gzip --decompress {checks} | psql --quiet --output=/dev/null"));
+        let mut psql = self.bash(&format!(
+            "set -o pipefail; gzip --decompress {checks} | {WITHOUT_GRANTORS} | psql --quiet --output=/dev/null"
+        ));
         psql.env("CHECKS", include_str!("count_rows.awk"));
         psql.envs(self.environment("postgres")).stdin(Stdio::piped());
         let mut psql = psql.stderr(std::fs::File::create(&log).with_context(loading)?).spawn().with_context(loading)?;
