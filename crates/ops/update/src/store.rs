@@ -306,7 +306,7 @@ fn write(path: &Path, content: &[u8]) -> Result<(), ReleaseError> {
     AtomicFile::new(path).write(content).map_err(ReleaseError::file("write", path))
 }
 
-/// Gives a file of the mirror its second name.
+/// Sets the mode of a file in the mirror, and makes `path` a hard link to it.
 fn link(file: &Path, path: &Path, mode: u32) -> Result<(), ReleaseError> {
     let permitted = fs::set_permissions(file, Permissions::from_mode(mode));
     permitted.and_then(|()| replace(path, |new| fs::hard_link(file, new))).map_err(ReleaseError::file("write", path))
