@@ -2,6 +2,7 @@
 
 GET / reads from each database through a new connection and through one that it keeps. GET /probe?URL&URL... lists the addresses
 that let it in. GET /hold?URL keeps a connection, and GET /held lists those that still work.
+GET /health is like GET / until its first success, and needs no database after that.
 """
 
 import json
@@ -19,6 +20,8 @@ from urllib.parse import unquote, urlsplit
 VARIABLES = ["DATABASE_URL", "DATABASE_CONNECTION_POOL_URL", "MYSQL_URL", "REDIS_URL", "MONGODB_URI"]
 # The firewall drops packets, so a closed address costs this time.
 CONNECT_TIMEOUT = 0.5
+# This leaves time to repeat a first packet that was faster than the firewall's rules.
+POSTGRES_CONNECT_TIMEOUT = 2
 
 
 class Connection:
@@ -52,7 +55,7 @@ class Connection:
         else:
             import psycopg2
 
-            self.client = psycopg2.connect(url, connect_timeout=2)
+            self.client = psycopg2.connect(url)
             self.client.autocommit = True
             self.read = lambda: self.client.cursor().execute("SELECT * FROM orders")
 
@@ -69,6 +72,14 @@ def use_once(url: str) -> None:
         connection.check()
 
 
+def probe(url: str) -> None:
+    # Only the kernel's handshake has a timeout, because a login can take seconds on a busy machine.
+    if url.startswith("postgres"):
+        parts = urlsplit(url)
+        socket.create_connection((parts.hostname, parts.port or 5432), POSTGRES_CONNECT_TIMEOUT).close()
+    use_once(url)
+
+
 def works(action: Callable[[], None]) -> bool:
     try:
         action()
@@ -80,12 +91,15 @@ def works(action: Callable[[], None]) -> bool:
 
 kept: dict[str, Connection] = {}
 held: dict[str, Connection] = {}
+has_served = threading.Event()
 
 
 def answer_for(path: str, urls: list[str]) -> object:
+    if path == "/health" and has_served.is_set():
+        return "up"
     if path == "/probe":
         with ThreadPoolExecutor(8) as pool:
-            results = pool.map(lambda url: works(lambda: use_once(url)), urls)
+            results = pool.map(lambda url: works(lambda: probe(url)), urls)
         return [url for url, is_open in zip(urls, results) if is_open]
     if path == "/hold":
         held.update({url: Connection(url) for url in urls})
@@ -97,6 +111,7 @@ def answer_for(path: str, urls: list[str]) -> object:
         if url not in kept:
             kept[url] = Connection(url)
         kept[url].check()
+    has_served.set()
     return "orders"
 
 

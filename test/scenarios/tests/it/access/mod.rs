@@ -24,6 +24,8 @@ fn start_app(platform: &Platform, operator: &Repository<'_>, team: &str, name: &
 
     let mut web = Platform::web(&app, "");
     web["args"] = json!(["python3", "-c", include_str!("app.py")]);
+    // The page itself logs in at every database. On a busy machine that outlasts a check, which takes the only job out of service.
+    web["ports"][0]["service"]["check"]["path"] = json!("/health");
     let release = platform.release_of(&app, &Platform::app_image("test-database-app").unwrap(), web).unwrap();
     platform.set_release(&app, &release).unwrap();
 
