@@ -47,7 +47,7 @@ async fn update(stamp: &Stamp, source: Source, channel: &str) -> Result<String, 
     let program =
         std::env::current_exe().and_then(fs::canonicalize).map_err(ReleaseError::file("find", Path::new("flynn")))?;
     let new = program.with_added_extension("update");
-    repository.download(&target, &new, &[], &mut |_| {}).await?;
+    repository.source().download(&target, &new, &[], &mut |_| {}).await?;
     replace(&program, &new).map_err(ReleaseError::file("replace", &program))?;
     Ok(format!("Updated from {} to {version}", stamp.version))
 }

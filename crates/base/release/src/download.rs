@@ -9,7 +9,7 @@ use futures_util::TryStreamExt as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::repository::check;
-use crate::{ReleaseError, Repository, Source, Target};
+use crate::{ReleaseError, Source, Target};
 
 /// A source is given up after this many attempts in a row without progress.
 const MAX_ATTEMPTS: u32 = 3;
@@ -21,19 +21,6 @@ struct PartialFile<'a> {
     file: File,
     length: u64,
     hash: Sha256,
-}
-
-impl Repository {
-    /// Downloads a file of this repository, as [`Source::download`] does.
-    pub async fn download(
-        &self,
-        target: &Target,
-        path: &Path,
-        mirrors: &[Source],
-        progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), ReleaseError> {
-        self.source.download(target, path, mirrors, progress).await
-    }
 }
 
 impl Source {

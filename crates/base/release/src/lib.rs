@@ -1,7 +1,7 @@
 //! Signed releases. A release is a [`Manifest`] and the files that it names, in a repository of The Update Framework
 //! (TUF).
 //!
-//! Entry points: [`Repository::open`] verifies a [`Source`], and [`Repository::download`] fetches a file of it.
+//! Entry points: [`Repository::open`] verifies a [`Source`], and [`Source::download`] fetches a file of it.
 //! [`Stamp`] is a program's own knowledge of its release. `flynn-publish` writes repositories.
 //!
 //! **Invariant:** a file gets its final name only after it has matched the signed length and hash.

@@ -7,7 +7,8 @@ use axum::extract::State;
 use axum::http::Method;
 use flynn_http::Failure;
 use flynn_membership::api::JOIN_TOKEN_PATH;
-use flynn_release::Stamp;
+use flynn_release::manifest::bundle_name;
+use flynn_release::{Stamp, Version};
 use flynn_types::maintenance::JoinCommand;
 
 use crate::state::{Shared, refused, unavailable};
@@ -33,11 +34,11 @@ pub(crate) async fn command(State(shared): State<Arc<Shared>>) -> Result<Json<Jo
     }
 
     let repository = shared.store.repository().map_err(unavailable)?;
-    Ok(Json(install_command(&stamp.version.to_string(), repository.as_deref(), &options)))
+    Ok(Json(install_command(stamp.version, repository.as_deref(), &options)))
 }
 
 /// The variable selects the cluster's version without pinning the new host to it.
-fn install_command(version: &str, repository: Option<&str>, options: &str) -> JoinCommand {
+fn install_command(version: Version, repository: Option<&str>, options: &str) -> JoinCommand {
     match repository.filter(|url| url.starts_with("https://") || url.starts_with("http://")) {
         Some(url) => {
             let url = url.trim_end_matches('/');
@@ -47,7 +48,7 @@ fn install_command(version: &str, repository: Option<&str>, options: &str) -> Jo
             JoinCommand { command, files: Vec::new() }
         }
         None => {
-            let bundle = format!("flynn-{version}.tar");
+            let bundle = bundle_name(version);
             let command = format!("sudo ./install-flynn --tarball {bundle} {options}");
             JoinCommand { command, files: vec!["install-flynn".to_owned(), bundle] }
         }
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn a_new_host_gets_the_clusters_version_from_the_clusters_repository() {
-        let from_web = install_command("v20270101.0", Some("https://example.com/a&b/"), "--join 10.0.0.1");
+        let version = "v20270101.0".parse().unwrap();
+        let from_web = install_command(version, Some("https://example.com/a&b/"), "--join 10.0.0.1");
         assert_eq!(
             from_web.command,
             "curl -fsSL 'https://example.com/a&b/install-flynn' | sudo FLYNN_VERSION=v20270101.0 bash -s -- \
@@ -73,7 +75,7 @@ mod tests {
         );
 
         for repository in [None, Some("/srv/repository")] {
-            let from_bundle = install_command("v20270101.0", repository, "--join 10.0.0.1");
+            let from_bundle = install_command(version, repository, "--join 10.0.0.1");
             assert_eq!(from_bundle.files, ["install-flynn", "flynn-v20270101.0.tar"]);
         }
     }

@@ -148,7 +148,7 @@ impl Store {
         }
         let _lock = self.lock().await?;
         let manifest_path = mirror.join(manifest_target.path());
-        repository.download(&manifest_target, &manifest_path, mirrors, &mut |_| {}).await?;
+        repository.source().download(&manifest_target, &manifest_path, mirrors, &mut |_| {}).await?;
         let content = fs::read(&manifest_path).map_err(ReleaseError::file("read", &manifest_path))?;
         let manifest = repository.parse_manifest(version, &content)?;
 
@@ -167,7 +167,7 @@ impl Store {
         for (target, ..) in &files {
             let mut report = |bytes| progress(Progress { done: done + bytes, total });
             let _file_lock = self.lock_file(target).await?;
-            repository.download(target, &mirror.join(target.path()), mirrors, &mut report).await?;
+            repository.source().download(target, &mirror.join(target.path()), mirrors, &mut report).await?;
             done += target.length;
             progress(Progress { done, total });
         }

@@ -44,7 +44,10 @@ impl Fixture {
     pub(crate) async fn download(&self, source: Source, mirrors: &[Source]) -> Result<(), String> {
         let download = async {
             let repository = Repository::open(source, &self.trust()).await?;
-            repository.download(&repository.target("program")?, &self.path("program"), mirrors, &mut |_| {}).await
+            repository
+                .source()
+                .download(&repository.target("program")?, &self.path("program"), mirrors, &mut |_| {})
+                .await
         };
         download.await.map_err(|err| with_causes(&err))?;
         assert!(std::fs::read(self.path("program")).unwrap() == program());
