@@ -40,6 +40,7 @@ mod report;
 mod restore_images;
 mod restore_plan;
 mod run;
+mod sql_dump;
 mod state;
 mod step;
 mod template;

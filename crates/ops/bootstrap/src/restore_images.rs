@@ -1,7 +1,7 @@
 //! Brings the optional images that a backup needs to the hosts, before the restore changes anything.
 
-use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, Read};
+use std::collections::BTreeSet;
+use std::io::{self, BufReader, Read};
 use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
@@ -10,19 +10,16 @@ use flynn_backup::runner::STACK;
 use flynn_types::engine::{IMAGE_OVERRIDE, PLATFORM_SERVER, TenantId};
 use flynn_types::image::Artifact;
 use flynn_types::parts::{self, PARTS, Parts};
-use serde_json::Value;
+use flynn_update::Usage;
 use tokio::time::Instant;
 
 use crate::cluster::{InitialHosts, POLL_INTERVAL};
 use crate::error::{Result, ResultExt as _, failure};
 use crate::report::Report;
+use crate::sql_dump::SqlDump;
 use crate::step::Step;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-const NEWEST_STACK: &str = "debian-13";
-
-/// Images by name, each with its parts. `None` stands for all parts.
-type Images = BTreeMap<String, Option<Parts>>;
 
 pub(crate) async fn download(
     backup: &BackupFile,
@@ -30,12 +27,12 @@ pub(crate) async fn download(
     hosts: &InitialHosts,
     report: &mut Report,
 ) -> Result<()> {
-    for (name, chosen) in needed_images(backup)? {
+    for (name, chosen) in needed_images(backup)?.images() {
         let step = steps.iter().find(|step| step.id == format!("{name}-image"));
         let Some(image) = step.and_then(|step| step.fields.get("artifact")) else { continue };
         let image: Artifact =
             serde_json::from_value(image.clone()).with_context(|| format!("read the image {name}"))?;
-        let layers: Vec<_> = parts::mountspecs(&image, chosen.as_ref()).into_iter().map(|layer| layer.id).collect();
+        let layers: Vec<_> = parts::mountspecs(&image, chosen).into_iter().map(|layer| layer.id).collect();
 
         let failed =
             |reason| failure(format!("nothing was restored, because the backup needs the image {name}: {reason}"));
@@ -58,80 +55,51 @@ pub(crate) async fn download(
     Ok(())
 }
 
-fn needed_images(backup: &BackupFile) -> Result<Images> {
+fn needed_images(backup: &BackupFile) -> Result<Usage> {
     let reading = || "read the backup".to_owned();
     let mut images = needed_stacks(backup.platform_dump().with_context(reading)?).with_context(reading)?;
 
     let platform = backup.env_of(PLATFORM_SERVER).and_then(|env| env.get(IMAGE_OVERRIDE));
-    images.insert(platform.map_or(PLATFORM_SERVER, String::as_str).to_owned(), None);
+    images.add(platform.map_or(PLATFORM_SERVER, String::as_str), None);
 
     let databases = backup.contents.iter().flat_map(|contents| &contents.databases);
-    let tenants = databases.filter_map(|saved| TenantId::parse(&saved.external_id));
-    images.extend(tenants.map(|tenant| (tenant.instance.engine.image.to_owned(), None)));
+    for tenant in databases.filter_map(|saved| TenantId::parse(&saved.external_id)) {
+        images.add(tenant.instance.engine.image, None);
+    }
     Ok(images)
 }
 
 /// Reads the controller's tables in a compressed SQL dump. An app's older releases count too, because of rollbacks.
-fn needed_stacks(dump: impl Read) -> io::Result<Images> {
-    let mut dump = Dump(BufReader::new(MultiGzDecoder::new(dump)).split(b'\n'));
+fn needed_stacks(dump: impl Read) -> io::Result<Usage> {
+    let mut dump = SqlDump::new(BufReader::new(MultiGzDecoder::new(dump)));
 
     // A dump has its tables in alphabetical order.
-    let mut chosen = Some(Parts::new());
+    let mut parts_of_slugs = BTreeSet::new();
     dump.for_each_row("artifacts", "layer_url_template", |row| {
-        if row.json("meta").get("slugbuilder.process_types").is_some() {
-            let own = row.json("manifest")["meta"][PARTS].as_str().map(parts::parse);
-            chosen = chosen.take().zip(own).map(|(chosen, own)| &chosen | &own);
+        if row.is_null("deleted_at") && row.json("meta").get("slugbuilder.process_types").is_some() {
+            parts_of_slugs.insert(row.json("manifest")["meta"][PARTS].as_str().map(parts::parse));
         }
     })?;
 
-    let mut images = Images::new();
+    let mut stacks = BTreeSet::new();
     dump.for_each_row("releases", "processes", |row| {
         let meta = row.json("meta");
-        match meta[STACK].as_str() {
-            Some(NEWEST_STACK) => drop(images.insert("slugrunner".to_owned(), chosen.clone())),
-            Some("container") => {}
-            // The oldest slugs do not record their stack.
-            None if meta["git"] != "true" => {}
-            _ => drop(images.insert("slugrunner-24".to_owned(), None)),
+        let stack = meta[STACK].as_str();
+        // The oldest slugs do not record their stack.
+        let has_slug = stack.map_or(meta["git"] == "true", |stack| stack != "container");
+        if has_slug && row.is_null("deleted_at") {
+            stacks.insert(stack.map(str::to_owned));
         }
     })?;
-    Ok(images)
-}
 
-/// The remaining lines of an SQL dump.
-struct Dump<R>(io::Split<R>);
-
-/// The fields of a row by column.
-struct Row<'a>(BTreeMap<&'a str, &'a str>);
-
-impl<R: BufRead> Dump<R> {
-    /// Visits the rows that are not deleted in the next table of this name. Apps may have such tables too, but without `column`.
-    fn for_each_row(&mut self, table: &str, column: &str, mut visit: impl FnMut(&Row<'_>)) -> io::Result<()> {
-        let prefixes = [format!("COPY public.{table} ("), format!("COPY {table} (")];
-        let mut columns = Vec::<String>::new();
-        while !columns.iter().any(|name| name == column) {
-            let Some(line) = self.0.next().transpose()? else { return Ok(()) };
-            let header = prefixes.iter().find_map(|prefix| line.strip_prefix(prefix.as_bytes())).unwrap_or_default();
-            columns = String::from_utf8_lossy(header).split([',', ')']).map(|name| name.trim().to_owned()).collect();
+    let mut usage = Usage::default();
+    for stack in &stacks {
+        usage.add_stack("slugrunner", stack.as_deref(), Some(Parts::new()));
+        for parts in &parts_of_slugs {
+            usage.add_stack("slugrunner", stack.as_deref(), parts.clone());
         }
-
-        while let Some(line) = self.0.next().transpose()?.filter(|line| line != br"\.") {
-            let line = String::from_utf8_lossy(&line);
-            let row = Row(columns.iter().map(String::as_str).zip(line.split('\t')).collect());
-            if row.0.get("deleted_at") == Some(&r"\N") {
-                visit(&row);
-            }
-        }
-        Ok(())
     }
-}
-
-impl Row<'_> {
-    fn json(&self, column: &str) -> Value {
-        // A dump doubles each backslash, and JSON has no other character that it would escape.
-        let text = self.0.get(column).unwrap_or(&"").replace(r"\\", r"\");
-        serde_json::from_str(&text).unwrap_or_default()
-    }
+    Ok(usage)
 }
 
 #[cfg(test)]
@@ -142,15 +110,13 @@ mod tests {
 
     #[test]
     fn the_backups_of_released_clusters_need_the_images_that_they_ran_on() {
-        for (release, expected) in [
-            ("c1e8124", r#"{"postgres": None, "slugrunner-24": None}"#),
-            ("e66fa25", r#"{"postgres": None, "slugrunner": None}"#),
-        ] {
+        for (release, expected) in [("c1e8124", ["postgres", "slugrunner-24"]), ("e66fa25", ["postgres", "slugrunner"])]
+        {
             let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../test/released").join(release);
             let backup = BackupFile::open(&samples.join("cluster-backup.tar"), None).unwrap();
 
             let images = needed_images(&backup).map_err(|err| crate::error::error_chain(&err)).unwrap();
-            assert_eq!(format!("{images:?}"), expected, "{release}");
+            assert_eq!(Vec::from_iter(images.images()), expected.map(|name| (name, None)), "{release}");
         }
     }
 }

@@ -40,24 +40,36 @@ impl Usage {
         }
 
         // The first release of Flynn called the old stack's image `slugrunner`, so the image's name does not say which it is.
-        let suffix = if release.meta.get(STACK).is_some_and(|stack| stack == NEWEST_STACK) { "" } else { "-24" };
         for kind in ["slugbuilder", "slugrunner"] {
-            self.add(&format!("{kind}{suffix}"), parts::chosen_by(artifacts));
+            self.add_stack(kind, release.meta.get(STACK).map(String::as_str), parts::chosen_by(artifacts));
         }
     }
 
-    fn add(&mut self, image: &str, parts: Option<Parts>) {
+    /// Adds the `slugbuilder` or the `slugrunner` of the stack that a release names. The oldest releases name none.
+    pub fn add_stack(&mut self, kind: &str, stack: Option<&str>, parts: Option<Parts>) {
+        match stack {
+            Some(NEWEST_STACK) => self.add(kind, parts),
+            _ => self.add(&format!("{kind}-24"), None),
+        }
+    }
+
+    /// Adds an image, or further parts of it.
+    pub fn add(&mut self, image: &str, parts: Option<Parts>) {
         let known = self.0.entry(image.to_owned()).or_insert_with(|| Some(Parts::new()));
         *known = known.take().zip(parts).map(|(known, parts)| &known | &parts);
+    }
+
+    /// Returns the names of the images with their parts.
+    pub fn images(&self) -> impl Iterator<Item = (&str, Option<&Parts>)> {
+        self.0.iter().map(|(name, parts)| (name.as_str(), parts.as_ref()))
     }
 
     /// Returns the ids of the layers that this use needs in a release, by the name of their image.
     pub(crate) fn layers_in(&self, manifest: &Manifest) -> BTreeMap<&str, BTreeSet<String>> {
         let mut layers = BTreeMap::new();
-        for (name, chosen) in &self.0 {
+        for (name, chosen) in self.images() {
             let Some(image) = manifest.images.get(name) else { continue };
-            layers
-                .insert(name.as_str(), parts::mountspecs(image, chosen.as_ref()).into_iter().map(|it| it.id).collect());
+            layers.insert(name, parts::mountspecs(image, chosen).into_iter().map(|it| it.id).collect());
         }
         layers
     }
