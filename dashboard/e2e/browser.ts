@@ -4,6 +4,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 
 import { launch, newVisit } from "./chromium.ts";
+import { addDatabase } from "./databases.ts";
 import { drain, removeHost, undoDrain } from "./maintenance.ts";
 import { accept, authorize, connectSso, disconnectSso, enableTotp, login, sso } from "./steps.ts";
 import type { Visit } from "./visit.ts";
@@ -17,6 +18,7 @@ const USAGE = `usage: PROFILE=FOLDER ADDRESS=IP DOMAIN=NAME [SCREENSHOTS=FOLDER]
   connect-sso URL PASSWORD LOGIN_NAME     connects an account without a second factor to identity-provider
   disconnect-sso URL PASSWORD             disconnects that account again
   authorize URL                           consents, then prints the code or follows the redirect
+  add-database APP PROVIDER               adds a database, and prints the progress of its engine's download
   drain HOST                              drains a host and prints the last progress text
   undo-drain HOST                         lets that host take jobs again
   remove-host HOST                        removes a drained or dead host, with its data, and prints the last progress text`;
@@ -29,6 +31,7 @@ const STEPS: Record<string, { required: number; run: (visit: Visit, ...values: s
   "connect-sso": { required: 3, run: connectSso },
   "disconnect-sso": { required: 2, run: disconnectSso },
   authorize: { required: 1, run: authorize },
+  "add-database": { required: 2, run: addDatabase },
   drain: { required: 1, run: drain },
   "undo-drain": { required: 1, run: undoDrain },
   "remove-host": { required: 1, run: removeHost },

@@ -9,6 +9,7 @@ import { useUser } from "../api/session";
 import { useTeams } from "../api/useTeams";
 import { deployCommand, readSource, SOURCE_KINDS, SourceFields } from "../builds/SourceFields";
 import { ENGINES } from "../settings/databases";
+import { downloadEngine } from "../settings/engineDownload";
 import type { Environment } from "../settings/environment/draft";
 import { appPath, buildPath } from "../shell/places";
 import { flynn, flynnApp, option } from "../text/command";
@@ -66,6 +67,7 @@ function NewAppForm({ teams }: { teams: string[] }) {
     setCreated(app);
 
     for (const provider of chosenProviders(value)) {
+      await downloadEngine(app, provider, setProgress);
       setProgress(`Adding ${ENGINES[provider]?.label ?? provider}. A new server takes a moment to start…`);
       await ensureDatabase(app, provider);
     }

@@ -9,6 +9,7 @@ import { Action } from "../ui/Action";
 import { Check, SelectField } from "../ui/Choice";
 import { Field, type FormValues } from "../ui/Form";
 import { addDatabase, ENGINES, whyNotChange } from "./databases";
+import { downloadEngine } from "./engineDownload";
 
 const MEGABYTE = 2 ** 20;
 
@@ -31,6 +32,12 @@ function flags(value: FormValues): string[] {
 
 export function AddDatabase() {
   const app = useApp();
+  const [progress, setProgress] = useState("");
+
+  async function add(value: FormValues) {
+    await downloadEngine(app, value("provider"), setProgress).finally(() => setProgress(""));
+    await addDatabase(app, value("provider"), value("name"), serverOptions(value));
+  }
 
   return (
     <Action
@@ -41,7 +48,7 @@ export function AddDatabase() {
       description="Flynn creates an empty database, and restarts the app with its variables. New servers take a moment to start."
       submitLabel="Add database"
       command={(value) => flynnApp(app, "resource", "add", value("provider"), flags(value))}
-      run={(value) => addDatabase(app, value("provider"), value("name"), serverOptions(value))}
+      run={add}
       success="Added the database."
     >
       <EngineFields />
@@ -51,6 +58,11 @@ export function AddDatabase() {
         isRequired={false}
         hint="A name tells databases apart: ANALYTICS gives ANALYTICS_DATABASE_URL."
       />
+      {progress && (
+        <p className="hint" role="status">
+          {progress}
+        </p>
+      )}
     </Action>
   );
 }

@@ -107,12 +107,15 @@ fn a_cluster_downloads_what_it_uses_and_survives_a_lost_host_without_its_reposit
 
 mod slow {
     use std::path::Path;
+    use std::process::Command;
 
     use flynn_scenarios::{Platform, SETTLE_TIMEOUT, wait_until_networked};
 
     use super::*;
     use crate::released_state_opens::samples_of;
     use crate::servers_are_installed::SECOND;
+
+    const BROWSER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/browser");
 
     /// Returns whether the restore has succeeded, and its output.
     fn restore(servers: &Servers, backup: &Path) -> (bool, String) {
@@ -182,6 +185,43 @@ mod slow {
         assert!(is_restored, "{output}");
         assert_contains(&output, &["downloading the image slugrunner", "downloading the image valkey"]);
         servers.platform.wait_for_response("shop", "node", CHANGE_TIMEOUT).unwrap();
+        servers.platform.cluster.down().unwrap();
+    }
+
+    #[test]
+    fn an_administrator_adds_a_first_redis_and_retires_a_host_in_the_browser() {
+        let servers = install_from_repository(4);
+        servers.bootstrap().unwrap();
+        let user = User::at(&servers.platform).unwrap();
+        let shell = Repository::new(&servers.platform, &user, "shop");
+        shell.run("flynn create shop");
+
+        let host = servers.platform.cluster.host(0);
+        let in_browser = |words: &[&str]| {
+            let mut browser = Command::new(BROWSER_SCRIPT);
+            browser.args(words).env("PROFILE", servers.dist().join("profile")).env("ADDRESS", host.ip().to_string());
+            browser.env("DOMAIN", Platform::domain("dashboard").trim_start_matches("dashboard."));
+            // The server has no browser, so this machine's runs in the server's network.
+            let output = host.in_network(|| browser.output()).unwrap().unwrap();
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+        };
+        let printed = servers.run(0, "flynn-host admin-link").unwrap();
+        let link = printed.split_whitespace().find(|word| word.contains("/invitation#")).unwrap();
+        assert_contains(&in_browser(&["accept", link, "admin@example.com", "a password for tests"]), &["flynn login"]);
+
+        let add_redis = ["add-database", "shop", "redis"];
+        switch_repository(&servers, false);
+        assert_contains(&in_browser(&add_redis), &["Cannot download the engine", "flynn-host download --layers"]);
+        switch_repository(&servers, true);
+        assert_contains(&in_browser(&add_redis), &["Downloading the engine for its first use"]);
+        shell.run("flynn redis redis-cli set colour green");
+
+        for step in ["drain", "undo-drain", "drain", "remove-host"] {
+            let output = in_browser(&[step, "host4"]);
+            assert!(!output.contains(" failed at "), "{output}");
+        }
+        assert!(!servers.run(0, "flynn-host list").unwrap().contains("host4"));
+        assert_contains(&shell.run("flynn redis redis-cli get colour"), &["green"]);
         servers.platform.cluster.down().unwrap();
     }
 
