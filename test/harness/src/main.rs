@@ -42,6 +42,10 @@ enum Command {
         /// Do not start the daemons
         #[arg(long)]
         bare: bool,
+        /// Give each host a copy of this squashfs as its root, such as the layer of the image test-server, to try the installer.
+        /// The hosts then see only the cluster's directory of this machine
+        #[arg(long, value_name = "FILE", requires = "bare")]
+        root_image: Option<PathBuf>,
         /// Program to run on each host instead of flynn-host; {id}, {ip}, {peers}, {dir} and {cgroup} are replaced
         #[arg(long, value_name = "PROGRAM", num_args = 1.., allow_hyphen_values = true, value_terminator = ";")]
         daemon: Vec<String>,
@@ -120,7 +124,7 @@ fn main() -> ExitCode {
 
 fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Up { hosts, disk, movable_clock, uplink, bare, daemon, args } => {
+        Command::Up { hosts, disk, movable_clock, uplink, bare, root_image, daemon, args } => {
             let ready = if daemon.is_empty() { Daemon::default().ready } else { Ready::Started };
             let options = ClusterOptions {
                 hosts,
@@ -133,6 +137,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
                 disk_bytes: disk.map(|mib| mib << 20),
                 movable_clock,
                 uplink,
+                root_image,
                 ..ClusterOptions::default()
             };
             let waits_for_join = options.daemon.command.is_empty() && options.start_daemons;
