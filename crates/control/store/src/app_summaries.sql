@@ -1,4 +1,4 @@
--- One row for each of the apps $1.
+-- One row for each of the apps $1, in a cluster whose domain is $2.
 WITH job_counts AS (
   SELECT app_id, coalesce(process_type, '') AS kind, count(*) FILTER (WHERE state = 'up') AS running,
     max(host_error) FILTER (WHERE state = 'blocked') AS blocked_by
@@ -6,13 +6,14 @@ WITH job_counts AS (
 ), jobs AS (
   SELECT app_id, jsonb_object_agg(kind, running) AS running, max(blocked_by) AS blocked_by FROM job_counts GROUP BY 1
 ), addresses AS (
-  -- The oldest route under which visitors get the app itself, because a newer domain may not point here yet.
+  -- The oldest route under which visitors get the app itself, because a newer domain may not point here yet. Names
+  -- in the cluster's domain come first: after a move, the older ones may lead to a server that is gone.
   SELECT DISTINCT ON (parent_ref) parent_ref,
     CASE WHEN managed_certificate_domain <> '' OR id IN (SELECT http_route_id FROM route_certificates)
       THEN 'https://' ELSE 'http://' END || domain || path AS url
   FROM http_routes LEFT JOIN route_policies ON route_id = id
   WHERE deleted_at IS NULL AND domain NOT LIKE '*%' AND coalesce(policy->>'redirect_to', '') = ''
-  ORDER BY parent_ref, created_at
+  ORDER BY parent_ref, substr(domain, strpos(domain, '.') + 1) = $2 DESC, created_at
 )
 SELECT a.app_id, a.release_id, f.processes AS desired, jobs.running, jobs.blocked_by, addresses.url,
   h.number, h.description, h.author, h.created_at AS deployed_at,

@@ -97,8 +97,13 @@ fn problems(rows: &[PgRow], topic: Topic) -> Result<Vec<Problem>> {
 }
 
 /// Returns the part of the apps' summaries that concerns releases, jobs and routes, by id.
-pub async fn summaries(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<BTreeMap<String, AppSummary>> {
-    let rows = sqlx::query(include_str!("app_summaries.sql")).bind(ids).fetch_all(&mut *sql).await?;
+pub async fn summaries(
+    sql: &mut PgConnection,
+    ids: &[AppUuid],
+    cluster_domain: &str,
+) -> Result<BTreeMap<String, AppSummary>> {
+    let rows =
+        sqlx::query(include_str!("app_summaries.sql")).bind(ids).bind(cluster_domain).fetch_all(&mut *sql).await?;
     let mut summaries = BTreeMap::from_iter(all(&rows, |row| Ok((row.id("app_id")?, summary(row)?)))?);
 
     for problem in crashing(sql, 1).await? {

@@ -62,7 +62,8 @@ async fn summarize(
     apps: Vec<OwnedApp>,
 ) -> Result<Vec<AppSummary>> {
     let ids: Vec<_> = apps.iter().map(|owned| owned.id).collect();
-    let reading = async { store::health::summaries(&mut *api.sql().await?, &ids).await };
+    let reading =
+        async { store::health::summaries(&mut *api.sql().await?, &ids, &api.config.default_route_domain).await };
     let (stored, requests) = tokio::join!(reading, flynn_monitoring::recent_requests(api, cache));
     let mut stored = stored?;
 

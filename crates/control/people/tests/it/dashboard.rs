@@ -69,6 +69,21 @@ async fn a_viewer_reads_why_an_app_is_crashing() {
 }
 
 #[tokio::test]
+async fn an_app_is_linked_under_the_clusters_present_domain_although_another_route_is_older() {
+    let controller = Company::new().await.controller;
+    let [first]: [Value; 1] = controller.get("/apps/shop/routes").await.json();
+    controller.delete(&format!("/apps/shop/routes/http/{}", first["id"].as_str().unwrap())).await;
+
+    for domain in ["shop.10-0-0-1.sslip.io", "shop.example.com"] {
+        let route = json!({ "type": "http", "domain": domain, "service": "shop-web" });
+        controller.post("/apps/shop/routes", &route).await.json::<Value>();
+
+        let summary: AppSummary = controller.get("/apps/shop/summary").await.json();
+        assert_eq!(summary.url, format!("http://{domain}/"));
+    }
+}
+
+#[tokio::test]
 async fn a_new_app_does_not_shift_the_next_page() {
     let controller = Company::new().await.controller;
     let all: Vec<App> = controller.get("/apps").await.json();
