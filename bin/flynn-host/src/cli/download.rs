@@ -9,7 +9,8 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_cluster_client::Cluster;
 use flynn_release::manifest::{bundle_name, full_bundle_name};
-use flynn_release::{InvalidVersion, Repository, Source, Trust, Version};
+use flynn_release::{InvalidVersion, ReleaseError, Repository, Source, Trust, Version};
+use flynn_types::error::with_causes;
 use flynn_update::{Progress, Selection, Store, Usage};
 
 use super::cluster::connect;
@@ -97,8 +98,14 @@ impl Download {
         };
 
         let mut display = ProgressDisplay::new(version);
-        let lacking = store.add_all_layers(version, &source, &mut |progress| display.show(progress)).await?;
+        let added = store.add_all_layers(version, &source, &mut |progress| display.show(progress)).await;
         drop(display);
+        let lacking = match added {
+            Err(err @ ReleaseError::Read { .. }) if self.release.tarball.is_none() => {
+                bail!("{}. Without the repository, add --tarball {}", with_causes(&err), bundle_name(version))
+            }
+            added => added?,
+        };
 
         print("download complete: the other hosts copy the new layers within a minute\n");
         if lacking > 0 {

@@ -151,10 +151,12 @@ async fn open_url(client: &Client, name: &str, offset: u64) -> io::Result<Body> 
     if offset > 0 {
         headers.insert(RANGE, format!("bytes={offset}-").try_into().map_err(io::Error::other)?);
     }
-    let download = client.open(&format!("/{name}"), &headers).await.map_err(|err| match err.status() {
+    let download = client.open(&format!("/{name}"), &headers).await.map_err(|err| {
+        let Some(status) = err.status() else { return io::Error::other(err) };
         // Buckets that may not be listed answer 403 for missing files.
-        Some(403 | 404 | 410) => io::Error::new(io::ErrorKind::NotFound, err),
-        _ => io::Error::other(err),
+        let kind = if matches!(status, 403 | 404 | 410) { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
+        // The client's error would quote the body, which is usually a page of HTML.
+        io::Error::new(kind, format!("the server answers with HTTP status {status}"))
     })?;
     let offset = if download.status == 206 { offset } else { 0 };
     Ok(Body { offset, chunks: download.bytes.map_err(io::Error::other).boxed() })

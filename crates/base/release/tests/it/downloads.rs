@@ -105,6 +105,18 @@ async fn an_unreachable_repository_is_named() {
 }
 
 #[tokio::test]
+async fn an_error_page_is_named_by_its_status_and_not_quoted() {
+    let router = axum::Router::new().fallback(async || (StatusCode::BAD_GATEWAY, "<html>\n<h1>Bad gateway</h1>"));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, router).into_future());
+
+    let err = Fixture::new("plain").download(Source::web(Client::new(&url)), &[]).await.unwrap_err();
+
+    assert_eq!(err, format!("cannot read 2.root.json from {url}: the server answers with HTTP status 502"));
+}
+
+#[tokio::test]
 async fn a_bundle_works_unless_it_is_cut_off_or_compressed() {
     let fixture = Fixture::new("plain");
     let script = "cd after; echo v20270101.0 >version; tar -cf ../whole.tar *; cd ..; head -c 500000 whole.tar >cut.tar; gzip -k whole.tar";
