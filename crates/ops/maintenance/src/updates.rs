@@ -34,7 +34,9 @@ pub(crate) async fn progress(shared: &Shared) -> Result<Option<Activity>, Failur
         .download
         .lock()
         .take_if(|(_, activity)| activity.state == ActivityState::Failed && state.running().is_some());
-    Ok(state.update.map(activity))
+    // A new cluster records its first version as an update that has replaced no daemon.
+    let is_news = |update: &Update| !update.is_finished || update.failure.is_some() || update.has_replaced_daemons();
+    Ok(state.update.filter(is_news).map(activity))
 }
 
 fn activity(update: Update) -> Activity {

@@ -58,6 +58,10 @@ impl Update {
         }
     }
 
+    pub fn has_replaced_daemons(&self) -> bool {
+        !self.previous_hosts.is_empty()
+    }
+
     pub(crate) fn checkpoint(&self, component: &str) -> Option<&Checkpoint> {
         self.checkpoints.iter().find(|checkpoint| checkpoint.name == component)
     }
