@@ -76,10 +76,13 @@ impl ClusterDomain {
     /// Returns a paragraph for the operator of a cluster without a domain.
     pub(crate) fn notice(&self) -> Option<String> {
         let (name, address) = (&self.name, self.address?);
+        let service = name.split_once('.')?.1;
         if address_of_domain(name) != Some(address) {
-            let new = domain_of_address(address, name.split_once('.')?.1);
+            let new = domain_of_address(address, service);
             return Some(format!(
-                "\nThe apps' names still lead to the old server. Type flynn cluster migrate-domain {new}"
+                "\nThe dashboard is now at https://{address}, but the apps' names still lead to the old server.\n\
+                 First connect the client with the last command below, and add --force if it knows this cluster already.\n\
+                 Then type: flynn cluster migrate-domain {new}"
             ));
         }
 
@@ -88,8 +91,8 @@ impl ClusterDomain {
         );
         if address.is_private() {
             text.push_str(&format!(
-                "\n{address} is a private address. If people reach this server at another one, type \
-                 flynn cluster migrate-domain with that address in the name."
+                "\n{address} is a private address. If people reach this server at another one, such as 203.0.113.7, \
+                 type: flynn cluster migrate-domain 203-0-113-7.{service}"
             ));
         }
         Some(text)
