@@ -37,7 +37,11 @@ async fn a_cluster_is_trusted_by_its_pin() {
 
     home.flynn(&["cluster", "add", "--force", "-p", &tls_proxy.pin, "../prod", &domain, KEY]).await.data();
     assert!(authority.with_file_name(".._prod.pem").exists(), "a name is no path");
-    home.flynn(&["cluster", "add", "--force", "-p", &tls_proxy.pin, "new", &domain, KEY]).await.data();
+
+    // Git prefers this variable to the setting, and would only report a bad certificate.
+    let add_again = ["cluster", "add", "--force", "-p", &tls_proxy.pin, "new", &domain, KEY];
+    let added = home.flynn_with(&add_again, &[("GIT_SSL_CAINFO", "/etc/company.pem")], "").await;
+    assert!(added.status == 0 && added.stderr.contains(&format!("add {} to", authority.display())), "{added:?}");
 
     // The certificate changes.
     let later = TlsProxy::start(&rig.url, "somebody.else").await;

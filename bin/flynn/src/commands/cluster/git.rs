@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use crate::context::{self, Context};
 use crate::failure::Failure;
 use crate::local::Cluster;
+use crate::output;
 
 /// Returns where the cluster's CA certificate is stored for git.
 fn ca_cert_path(name: &str) -> PathBuf {
@@ -38,6 +39,13 @@ pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, ca_cert:
     };
     if has_ca_cert {
         set(format!("http.{url}.sslCAInfo"), &path.to_string_lossy().replace('\\', "/"))?;
+        // Company networks often set this variable, and git prefers it to its own settings.
+        if std::env::var_os("GIT_SSL_CAINFO").is_some_and(|file| file != path) {
+            output::message(&format!(
+                "warning: GIT_SSL_CAINFO is set, so git will not trust this cluster. Unset it, or add {} to the file that it names.",
+                path.display()
+            ));
+        }
     }
     if let Some(address) = context::address(cluster)?
         && let Ok(parsed) = url::Url::parse(url)
