@@ -144,7 +144,7 @@ function NewAppForm({ teams }: { teams: string[] }) {
       )}
       {created && create.isError && (
         <Notice tone="warning">
-          The app <Link to={appPath(created)}>{created.name}</Link> exists now, but has no code yet. Correct the form
+          The app <Link to={appPath(created)}>{created.name}</Link> exists now, but has no code yet. Remove the cause
           and try again.
         </Notice>
       )}

@@ -42,7 +42,9 @@ function JoinCommand({ command, files }: Schemas["JoinCommand"]) {
         <p>Run this command on the new server:</p>
       )}
       <CopyBlock label="Join command" text={command} />
-      <p className="hint">Keep the command secret: for 24 hours, it lets a server join the cluster.</p>
+      <p className="hint">
+        Keep the command secret: for 24 hours, it lets a server join the cluster. As root, you can leave out sudo.
+      </p>
       <div role="status">
         {joined.length > 0 ? (
           <Status tone="success">{plural(joined.length, "new host")} joined</Status>

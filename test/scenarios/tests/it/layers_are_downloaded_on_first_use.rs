@@ -213,7 +213,7 @@ mod slow {
         switch_repository(&servers, false);
         assert_contains(&in_browser(&add_redis), &["Cannot download the engine", "flynn-host download --layers"]);
         switch_repository(&servers, true);
-        assert_contains(&in_browser(&add_redis), &["Downloading the engine for its first use"]);
+        assert_contains(&in_browser(&add_redis), &["Downloading the engine of Redis"]);
         shell.run("flynn redis redis-cli set colour green");
 
         for step in ["drain", "undo-drain", "drain", "remove-host"] {
