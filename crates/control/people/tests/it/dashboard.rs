@@ -71,8 +71,10 @@ async fn a_viewer_reads_why_an_app_is_crashing() {
 #[tokio::test]
 async fn an_app_is_linked_under_the_clusters_present_domain_although_another_route_is_older() {
     let controller = Company::new().await.controller;
-    let [first]: [Value; 1] = controller.get("/apps/shop/routes").await.json();
-    controller.delete(&format!("/apps/shop/routes/http/{}", first["id"].as_str().unwrap())).await;
+    for route in controller.get("/apps/shop/routes").await.json::<Vec<Value>>() {
+        let [kind, id] = ["type", "id"].map(|field| route[field].as_str().unwrap());
+        controller.delete(&format!("/apps/shop/routes/{kind}/{id}")).await;
+    }
 
     for domain in ["shop.10-0-0-1.sslip.io", "shop.example.com"] {
         let route = json!({ "type": "http", "domain": domain, "service": "shop-web" });
