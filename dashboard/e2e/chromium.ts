@@ -2,7 +2,10 @@ import { type Browser, type BrowserContextOptions, chromium } from "playwright-c
 
 import { DESKTOP, Visit } from "./visit.ts";
 
-const ACTION_TIMEOUT_MS = 120_000;
+/** How many times longer than usual a test waits, as for a cluster in an emulated machine. */
+export const PATIENCE = Number(process.env.FLYNN_TEST_PATIENCE ?? 1);
+
+const ACTION_TIMEOUT_MS = 120_000 * PATIENCE;
 
 /** Starts a browser in which all names below `domain` lead to `address`. */
 export function launch(domain: string, address: string): Promise<Browser> {

@@ -1,11 +1,12 @@
 // The steps of `browser` that maintain a host. They need an administrator's cookies, and return the last progress text.
 
+import { PATIENCE } from "./chromium.ts";
 import type { Visit } from "./visit.ts";
 
-const ACTIVITY_TIMEOUT_MS = 300_000;
+const ACTIVITY_TIMEOUT_MS = 300_000 * PATIENCE;
 
 /** Waits until the page says that an activity has finished, and returns its text. Fails if it is blocked or has failed. */
-export async function waitForEnd(visit: Visit, name: "Drain" | "Removal" | "Update"): Promise<string> {
+export async function waitForEnd(visit: Visit, name: "Drain" | "Removal" | "Patch" | "Update"): Promise<string> {
   const ended = visit.banner(new RegExp(`^${name} (finished|blocked|failed)$`));
   await ended.waitFor({ timeout: ACTIVITY_TIMEOUT_MS });
 

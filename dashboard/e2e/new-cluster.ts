@@ -1,4 +1,4 @@
-// Takes the first administrator of a single host without a domain through the checklist, and then updates the cluster.
+// Takes the first administrator of a single host without a domain through the checklist, and then updates and patches it.
 // LINK is https://ADDRESS/invitation#…. A step whose variable is unset is left out.
 
 import assert from "node:assert/strict";
@@ -12,11 +12,11 @@ import { ADMIN, exitWithUsage, PASSWORD, runStory, type Story, waitUntil } from 
 import type { Visit } from "./visit.ts";
 
 const USAGE = `[ACME_DIRECTORY=URL] [BACKUP_URL=s3://… KEY_FILE=FILE AWS_…=… S3_…=…] [JOIN_FILE=FILE] [UPDATE=yes]
-  [SCREENSHOTS=FOLDER] new-cluster LINK`;
+  [PATCH=yes] [SCREENSHOTS=FOLDER] new-cluster LINK`;
 
 const DOMAIN = "demo.localhost";
 const DASHBOARD_URL = `https://dashboard.${DOMAIN}`;
-const { ACME_DIRECTORY, BACKUP_URL, KEY_FILE, JOIN_FILE, UPDATE } = process.env;
+const { ACME_DIRECTORY, BACKUP_URL, KEY_FILE, JOIN_FILE, UPDATE, PATCH } = process.env;
 if (BACKUP_URL && !KEY_FILE) exitWithUsage(USAGE);
 
 function step(visit: Visit, title: string) {
@@ -134,6 +134,9 @@ async function update({ admin }: Story) {
   if (UPDATE !== "yes") return;
 
   await admin.follow("Cluster", "Updates");
+  await admin.waitUntilLoaded();
+  assert.equal(await admin.banner("Update finished").count(), 0, "a new cluster reports an update");
+
   const start = admin.button(/^Update to /);
   // The hosts offer no update while a component is still restarting.
   await waitUntil("the cluster offers an update", async () => {
@@ -156,6 +159,20 @@ async function update({ admin }: Story) {
   console.log(text);
 }
 
+/** This upgrades the server's packages and reboots it, so it is only for a virtual machine. */
+async function patch({ admin }: Story) {
+  if (PATCH !== "yes") return;
+
+  await admin.follow("Cluster", "Updates");
+  await admin.button("Patch all hosts").click();
+  await admin.check("patch", admin.button("Start patch"));
+  await admin.submit();
+  await admin.check("patching", admin.banner(/^Patch /));
+
+  console.log(await waitForEnd(admin, "Patch"));
+  await admin.screenshot("patched");
+}
+
 await runStory(
   USAGE,
   [
@@ -169,6 +186,7 @@ await runStory(
     hideTheChecklistAndFindItAgain,
     lookAtTheClustersPages,
     update,
+    patch,
   ],
   { domain: DOMAIN, restartsController: true },
 );

@@ -5,14 +5,14 @@ import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 import type { Browser } from "playwright-core";
 
-import { launch, newVisit } from "./chromium.ts";
+import { launch, newVisit, PATIENCE } from "./chromium.ts";
 import { accept } from "./steps.ts";
 import type { Visit } from "./visit.ts";
 
 export const ADMIN = "admin@example.com";
 export const PASSWORD = "a password only for tests";
 
-const CONDITION_TIMEOUT_MS = 120_000;
+const CONDITION_TIMEOUT_MS = 120_000 * PATIENCE;
 const POLL_INTERVAL_MS = 250;
 
 export interface Story {
