@@ -5,8 +5,8 @@ use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use futures_util::TryStreamExt as _;
-use sha2::{Digest as _, Sha256};
 
 use crate::repository::check;
 use crate::{ReleaseError, Source, Target};
@@ -20,7 +20,8 @@ struct PartialFile<'a> {
     path: &'a Path,
     file: File,
     length: u64,
-    hash: Sha256,
+    /// On processors without instructions for SHA-256, this library is much faster than `sha2`.
+    hash: Context,
 }
 
 impl Source {
@@ -71,7 +72,7 @@ impl<'a> PartialFile<'a> {
     }
 
     fn clear(&mut self) -> Result<(), ReleaseError> {
-        (self.length, self.hash) = (0, Sha256::new());
+        (self.length, self.hash) = (0, Context::new(&SHA256));
         self.file.set_len(0).and_then(|()| self.file.rewind()).map_err(ReleaseError::file("write", self.path))
     }
 
@@ -96,7 +97,7 @@ impl<'a> PartialFile<'a> {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        check(source, target, self.length, self.hash.clone()).or_else(|err| self.clear().and(Err(err)))
+        check(source, target, self.length, self.hash.clone().finish()).or_else(|err| self.clear().and(Err(err)))
     }
 
     async fn append(
@@ -126,12 +127,12 @@ impl<'a> PartialFile<'a> {
 /// Returns the length of a file, and its SHA-256 in hexadecimal.
 pub fn file_sha256(path: &Path) -> io::Result<(u64, String)> {
     let (length, hash) = hash_rest(&mut File::open(path)?)?;
-    Ok((length, hex::encode(hash.finalize())))
+    Ok((length, hex::encode(hash.finish())))
 }
 
-fn hash_rest(file: &mut File) -> io::Result<(u64, Sha256)> {
+fn hash_rest(file: &mut File) -> io::Result<(u64, Context)> {
     let mut buffer = vec![0; 256 << 10];
-    let (mut length, mut hash) = (0, Sha256::new());
+    let (mut length, mut hash) = (0, Context::new(&SHA256));
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok((length, hash)),

@@ -5,10 +5,10 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use aws_lc_rs::digest::{Digest, SHA256, digest};
 use flynn_types::error::with_causes;
 use flynn_types::id::is_path_safe;
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 use tough::error::Error as TufError;
 use tough::{RepositoryLoader, TargetName, Transport, TransportError, TransportErrorKind, TransportStream};
 use url::Url;
@@ -168,7 +168,7 @@ impl Repository {
     async fn read(&self, target: &Target) -> Result<Vec<u8>, ReleaseError> {
         let content = self.source.read(&target.path(), MAX_SMALL_FILE_SIZE).await;
         let content = content.map_err(|err| self.source.error(&target.name, err))?;
-        check(&self.source, target, content.len() as u64, Sha256::new_with_prefix(&content))?;
+        check(&self.source, target, content.len() as u64, digest(&SHA256, &content))?;
         Ok(content)
     }
 
@@ -178,12 +178,12 @@ impl Repository {
 }
 
 /// Compares the received bytes with their signed description.
-pub(crate) fn check(source: &Source, target: &Target, length: u64, hash: Sha256) -> Result<(), ReleaseError> {
+pub(crate) fn check(source: &Source, target: &Target, length: u64, hash: Digest) -> Result<(), ReleaseError> {
     if length != target.length {
         let comparison = if length < target.length { "shorter" } else { "longer" };
         return Err(corrupt(source, target, format!("it is {comparison} than the signed {} bytes", target.length)));
     }
-    if hex::encode(hash.finalize()) != target.sha256 {
+    if hex::encode(hash) != target.sha256 {
         return Err(corrupt(source, target, "its hash differs from the signed one"));
     }
     Ok(())
