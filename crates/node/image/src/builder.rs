@@ -253,13 +253,16 @@ impl Builder {
         let mut copied = Vec::new();
         let mut programs = Vec::new();
         for file in &recipe.files {
-            contents.insert(file.path.as_str(), self.content(file, &packages)?);
             if let Some(name) = &file.program {
                 programs.push((file.path.as_str(), self.program_path(name)?));
+            } else {
+                contents.insert(file.path.as_str(), self.content(file, &packages)?);
             }
         }
         let mut libraries = BTreeMap::new();
-        for (_, program) in &programs {
+        let mut files = BTreeMap::new();
+        for (path, program) in &programs {
+            files.insert(*path, cache.program_hash(program)?);
             libraries.extend(program::libraries(program)?);
         }
         for (path, library) in libraries {
@@ -271,7 +274,7 @@ impl Builder {
             copied.extend(copied_files(&source, &folder.path)?);
         }
         let hashes = copied.iter().map(|(path, mode, content)| (path.as_str(), format!("{mode:o} {}", hash(content))));
-        let files = contents.iter().map(|(path, content)| (*path, hash(content))).chain(hashes).collect();
+        files.extend(contents.iter().map(|(path, content)| (*path, hash(content))).chain(hashes));
         let key = Inputs { format: FORMAT, recipe, tool, packages: &versions(&packages), files }.hash();
         cached_or_built(cache, &key, context, |out| {
             for (path, program) in programs {
@@ -289,16 +292,13 @@ impl Builder {
         })
     }
 
-    /// Reads a file's content from its origin.
+    /// Reads the content of a file other than a program from its origin.
     fn content(&self, file: &FileRecipe, packages: &BTreeMap<String, Package>) -> Result<Vec<u8>, LayerError> {
         if let Some(text) = &file.content {
             return Ok(text.strip_prefix('\n').unwrap_or(text).as_bytes().to_vec());
         }
         if let Some(source) = &file.source {
             return read(self.config.recipes_dir.join(source));
-        }
-        if let Some(name) = &file.program {
-            return read(self.program_path(name)?);
         }
         let (Some(package), Some(from)) = (file.package.as_ref().and_then(|name| packages.get(name)), &file.from)
         else {

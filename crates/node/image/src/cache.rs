@@ -5,6 +5,7 @@
 //! | `layers/<id>.squashfs`, `layers/<id>.json` | a layer and its description as manifests have it |
 //! | `inputs/<hash>.json` | [`Entry`]: what was built from these inputs |
 //! | `resolved/<hash>.json` | package versions that a bootstrap last gave |
+//! | `resolved/program-<file>.json` | the hash of a program, by its inode and the time of its last change |
 //! | `packages/<hash>/<name>/` | an unpacked Debian package, by the hash of its archive |
 //! | `manifests/<id>.json` | manifests by their id, canonical JSON |
 //! | `images/<name>.json` | the artifact last built under this name |
@@ -12,6 +13,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use flynn_durable::AtomicFile;
@@ -115,6 +117,22 @@ impl Cache {
         let entry = Entry { format: FORMAT, layer };
         write_json(&self.dir.join("inputs").join(format!("{inputs}.json")), &entry)?;
         Ok(entry.layer)
+    }
+
+    /// Returns the hash of a program's content. Ten images of a release have the same large program, so it is read only once
+    /// after each change.
+    pub(crate) fn program_hash(&self, path: &Path) -> Result<String, CacheError> {
+        // Unlike the time of modification, no tool can set the time of the inode's change back.
+        let file = fs::metadata(path).map_err(fail("read", path))?;
+        let key =
+            format!("program-{}-{}-{}-{}.{}", file.dev(), file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+        if let Some(hash) = self.resolved(&key) {
+            return Ok(hash);
+        }
+
+        let (hash, _) = digest(path).map_err(fail("read", path))?;
+        self.save_resolved(&key, &hash)?;
+        Ok(hash)
     }
 
     pub(crate) fn resolved<T: DeserializeOwned>(&self, key: &str) -> Option<T> {

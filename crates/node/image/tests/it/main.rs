@@ -182,6 +182,24 @@ fn packages_come_from_the_recipes_suite_if_its_key_signed_them() {
 }
 
 #[test]
+fn a_changed_program_gets_a_new_layer_although_its_size_and_time_are_the_same() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("top.toml"), "[[layer]]\nfiles = [{ path = '/say', program = 'say' }]").unwrap();
+    let config = Config { programs_dir: Some(dir.path().into()), ..Config::new(dir.path(), dir.path().join("cache")) };
+    let program = dir.path().join("say");
+    fs::copy("/usr/bin/echo", &program).unwrap();
+
+    let layers = ["first", "other", "first"].map(|stamp| {
+        fs::write(&program, [fs::read("/usr/bin/echo").unwrap(), stamp.into()].concat()).unwrap();
+        fs::File::open(&program).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        Builder::new(config.clone()).build("top", &Silent).unwrap().mountspecs().remove(0).id
+    });
+
+    assert_ne!(layers[0], layers[1]);
+    assert_eq!(layers[0], layers[2]);
+}
+
+#[test]
 fn a_program_runs_in_an_image_without_a_c_library() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("top.toml"), "[[layer]]\nfiles = [{ path = '/say', mode = '0755', program = 'echo' }]")
