@@ -73,8 +73,10 @@ fn needed_images(backup: &BackupFile) -> Result<Usage> {
 fn needed_stacks(dump: impl Read) -> io::Result<Usage> {
     let mut dump = SqlDump::new(BufReader::new(MultiGzDecoder::new(dump)));
 
+    // A stack's base is needed even if the dump has no slug.
+    let mut parts_of_slugs = BTreeSet::from([Some(Parts::new())]);
+
     // A dump has its tables in alphabetical order.
-    let mut parts_of_slugs = BTreeSet::new();
     dump.for_each_row("artifacts", "layer_url_template", |row| {
         if row.is_null("deleted_at") && row.json("meta").get("slugbuilder.process_types").is_some() {
             parts_of_slugs.insert(row.json("manifest")["meta"][PARTS].as_str().map(parts::parse));
@@ -94,7 +96,6 @@ fn needed_stacks(dump: impl Read) -> io::Result<Usage> {
 
     let mut usage = Usage::default();
     for stack in &stacks {
-        usage.add_stack("slugrunner", stack.as_deref(), Some(Parts::new()));
         for parts in &parts_of_slugs {
             usage.add_stack("slugrunner", stack.as_deref(), parts.clone());
         }
