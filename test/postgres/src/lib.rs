@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use flynn_test_support::install::ensure_installed;
+use nix::sys::statvfs::statvfs;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
 use tokio::sync::OnceCell;
@@ -29,6 +30,9 @@ use tokio::sync::OnceCell;
 const USER: &str = "flynn";
 /// Unprivileged user that Debian's package makes: PostgreSQL refuses to run as root.
 const ACCOUNT: &str = "postgres";
+const SHARED_MEMORY: &str = "/dev/shm";
+/// Enough for the data and the logs of the servers that run at once. Containers often have only 64 MB there.
+const MIN_FREE_MEMORY_BYTES: u64 = 2 << 30;
 
 /// A database for one test.
 #[derive(Clone, Debug)]
@@ -50,7 +54,9 @@ impl Database {
         let server = SERVER.get_or_init(|| async { Server::start(&template::archive(prepare).await) }).await;
 
         let name = format!("test_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        server.execute_as_admin(&format!("CREATE DATABASE {name} TEMPLATE {}", template::NAME)).await;
+        server
+            .execute_as_admin(&format!("CREATE DATABASE {name} TEMPLATE {} STRATEGY FILE_COPY", template::NAME))
+            .await;
         Self { options: server.options(&name), name }
     }
 
@@ -59,7 +65,7 @@ impl Database {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared();
         let name = format!("empty_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        server.execute_as_admin(&format!("CREATE DATABASE {name}")).await;
+        server.execute_as_admin(&format!("CREATE DATABASE {name} STRATEGY FILE_COPY")).await;
         Self { options: server.options(&name), name }
     }
 
@@ -111,8 +117,8 @@ impl Server {
 
     fn start(archive: &Path) -> Self {
         let programs = programs();
-        let dir = create_server_dir(archive);
-        let mut supervisor = Command::new("setsid");
+        let dir = create_server_dir();
+        let mut supervisor = supervisor_with(archive);
         supervisor.args(change_to_account());
         supervisor.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&dir);
         supervisor.current_dir(&dir).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -171,20 +177,31 @@ fn major_version() -> String {
     programs.parent().and_then(Path::file_name).expect("the programs are in VERSION/bin").display().to_string()
 }
 
-/// Creates a directory that only the server's account can access, with the archive of its data.
-fn create_server_dir(archive: &Path) -> PathBuf {
-    let dir = tempfile::Builder::new().prefix("flynn-pg-").tempdir().expect("make a folder").keep();
+/// Returns a folder in memory if that has room. Hundreds of tests each create and delete more than a thousand files.
+fn parent_of_servers() -> PathBuf {
+    let free_bytes = statvfs(SHARED_MEMORY).map_or(0, |stat| stat.blocks_available() * stat.fragment_size());
+    if free_bytes >= MIN_FREE_MEMORY_BYTES { SHARED_MEMORY.into() } else { std::env::temp_dir() }
+}
+
+/// Creates a directory that only the server's account can access.
+fn create_server_dir() -> PathBuf {
+    let dir =
+        tempfile::Builder::new().prefix("flynn-pg-").tempdir_in(parent_of_servers()).expect("make a folder").keep();
     if nix::unistd::Uid::effective().is_root() {
         let account = nix::unistd::User::from_name(ACCOUNT).ok().flatten();
         let account = account.unwrap_or_else(|| panic!("there is no user {ACCOUNT}: run script/setup"));
         nix::unistd::chown(&dir, Some(account.uid), Some(account.gid)).expect("give the folder away");
     }
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700)).expect("close the folder");
-
-    // A link fails if the cache is on another file system.
-    let copy = dir.join("data.tar");
-    std::fs::hard_link(archive, &copy).or_else(|_| std::fs::copy(archive, &copy).map(drop)).expect("copy the data");
     dir
+}
+
+/// Returns a command that runs its arguments in a new session, with the archive open as descriptor 3. The server's account may not
+/// be allowed to open that file.
+fn supervisor_with(archive: &Path) -> Command {
+    let mut command = Command::new("setsid");
+    command.args(["sh", "-c", r#"exec "$@" 3<"$0""#]).arg(archive);
+    command
 }
 
 /// Directory of the newest server's programs, which Debian does not put into the search path.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 
-use super::{ACCOUNT, USER, change_to_account, create_server_dir, data_archive, programs};
+use super::{ACCOUNT, USER, change_to_account, create_server_dir, data_archive, programs, supervisor_with};
 
 /// A server's resource limits.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ impl DedicatedServer {
     /// If the server cannot be started.
     pub async fn start(limits: Limits) -> Self {
         let programs = programs();
-        let dir = create_server_dir(&data_archive());
+        let dir = create_server_dir();
         let data = dir.join("data");
         std::fs::create_dir(&data).expect("make a folder");
         let root = nix::unistd::Uid::effective().is_root();
@@ -50,7 +50,7 @@ impl DedicatedServer {
             }
             supervisor.args(change_to_account());
         };
-        let mut supervisor = Command::new("setsid");
+        let mut supervisor = supervisor_with(&data_archive());
         if let Some(size) = limits.disk_mb {
             assert!(root, "a disk of limited size takes root");
             // The directory can be removed only after the unmount, which needs root.

@@ -1,5 +1,6 @@
 # Supervises a server: runs one command per line of stdin, and removes everything when stdin closes.
-# Arguments: directory of the programs, directory for data, socket and log with the archive of the data, maximum number of connections.
+# Arguments: directory of the programs, directory for data, socket and log, maximum number of connections.
+# Descriptor 3 has the archive of the data.
 trap '' HUP INT TERM
 exec >>"$2/log" 2>&1
 export LC_ALL=C.UTF-8
@@ -9,7 +10,7 @@ begin() {
     -c min_wal_size=2MB -c max_wal_size=8MB &
   server=$!
 }
-mkdir -m 700 "$2/data/db" && tar --extract --file="$2/data.tar" --directory="$2/data/db" || touch "$2/failed"
+mkdir -m 700 "$2/data/db" && tar --extract --directory="$2/data/db" <&3 || touch "$2/failed"
 begin "$@"
 orders=0
 while read -r order; do
