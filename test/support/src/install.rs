@@ -6,7 +6,8 @@ use std::process::Command;
 
 /// The directory of moto, for Python.
 pub fn moto() -> PathBuf {
-    pip("moto-5.1.22", "moto[server,s3]==5.1.22")
+    // The extra `server` would also install the libraries of all other services, which triples the size.
+    pip("moto-s3-5.1.22", "moto[s3]==5.1.22 flask==3.1.3 flask-cors==6.1.0")
 }
 
 /// The directory of the reference implementation of The Update Framework, for Python.
