@@ -13,10 +13,13 @@ use serde_json::{Value, json};
 
 use crate::apps_are_kept_out::addresses;
 
-/// Defines `ask METHOD IP PORT PATH`, which prints the request and the status of the response, if there is one.
+/// Defines `ask METHOD IP PORT PATH`, which prints the request and the status of the response, if there is one. It is called
+/// thousands of times, so it starts only one process.
 pub(crate) const ASK: &str = r#"ask() {
     export REQUEST="$1 $4 HTTP/1.0\r\nContent-Length: 0\r\n$HEADERS\r\n"
-    echo "$1 $2:$3$4 $(timeout 20 nc $2 $3 -e sh -c 'printf "$REQUEST"; read -r a status b; echo $status >&2' 2>&1 | grep -x '[0-9]*')"
+    echo -n "$1 $2:$3$4 "
+    nc -w 20 $2 $3 -e sh -c 'printf "$REQUEST"; read -t 20 -r a status b; echo -n $status >&3' 3>&1 2>/dev/null
+    echo
 }"#;
 
 /// Returns app, process type and service of the components that run in containers with a network of their own.
@@ -165,9 +168,9 @@ fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String)
     let lines: Vec<_> = output.lines().filter(|line| line.contains(':')).collect();
     assert_eq!(lines.len(), probes.len(), "{identity:?}: {output}");
     let outcome = |line: &str| match line.split_whitespace().nth(2) {
-        None => Outcome::NoAnswer,
         Some("401" | "403") => Outcome::Refused,
-        Some(_) => Outcome::Admitted,
+        Some(status) if status.parse::<u16>().is_ok() => Outcome::Admitted,
+        _ => Outcome::NoAnswer,
     };
     let is_usual = |line: &str| matches!(line.split_whitespace().nth(2), Some("200" | "403"));
     let wrong = lines.iter().zip(&probes);
