@@ -71,6 +71,7 @@ impl Cluster {
             movable_clock: options.movable_clock,
             disk_bytes: options.disk_bytes,
             root_image: options.root_image,
+            shared_layers: options.shared_layers,
             network: options.network,
             daemon: options.daemon,
             hub: None,

@@ -153,6 +153,7 @@ impl Host<'_> {
             // Clusters by hand keep their data, and benchmarks, which are optimised, measure the disk too.
             is_durable: record.detached || !cfg!(debug_assertions),
             root_image: record.root_image.clone(),
+            shared_layers: record.shared_layers.clone(),
         };
         std::fs::write(dir.join("init.json"), serde_json::to_vec_pretty(&config)?)?;
         let pid_file = dir.join(PID_FILE);

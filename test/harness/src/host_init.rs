@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use flynn_types::host::Mountspec;
 use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitStatus, waitpid};
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::control::{DaemonState, Request, Response, SOCKET};
+use crate::shared_layers;
 
 /// `init.json` in the host's directory.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,6 +34,7 @@ pub(crate) struct InitConfig {
     pub(crate) is_durable: bool,
     /// A squashfs whose files become the host's root.
     pub(crate) root_image: Option<PathBuf>,
+    pub(crate) shared_layers: Vec<Mountspec>,
 }
 
 /// Holds this process's pid in the machine's namespace; written when the host is ready.
@@ -59,6 +62,9 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
     if let Some(image) = &config.root_image {
         enter_own_root(dir, image)?;
     }
+    let store = dir.join("state/volumes/layers");
+    let layers = config.shared_layers.iter().map(|layer| shared_layers::add(&store, layer));
+    let _busy_mounts = layers.collect::<anyhow::Result<Vec<_>>>().context("add the shared layers")?;
     // A disk of its own can lose its unsynced writes, so there the syncs must happen.
     if !config.is_durable && config.disk.is_none() {
         flynn_test_support::syncs::skip().context("skip syncs")?;

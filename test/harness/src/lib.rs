@@ -40,6 +40,7 @@ mod program;
 mod programs;
 mod proxy;
 mod record;
+mod shared_layers;
 mod syscall_faults;
 mod uplink;
 mod wait;

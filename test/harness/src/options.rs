@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flynn_types::host::Mountspec;
 use serde::{Deserialize, Serialize};
 
 /// Settings of a cluster.
@@ -31,6 +32,8 @@ pub struct ClusterOptions {
     pub uplink: bool,
     /// A squashfs of a system. Each host gets a copy as its root, and sees only the cluster's directory of this machine.
     pub root_image: Option<PathBuf>,
+    /// Layers in files of this machine, which the default daemon finds stored and mounted. All hosts share one copy in memory.
+    pub shared_layers: Vec<Mountspec>,
     pub network: NetworkOptions,
 }
 
@@ -60,6 +63,7 @@ impl Default for ClusterOptions {
             movable_clock: false,
             uplink: false,
             root_image: None,
+            shared_layers: Vec::new(),
             network: NetworkOptions::default(),
         }
     }

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use flynn_types::host::Mountspec;
 use serde::{Deserialize, Serialize};
 
 use crate::options::{Daemon, NetworkOptions};
@@ -19,6 +20,8 @@ pub(crate) struct Record {
     pub(crate) disk_bytes: Option<u64>,
     #[serde(default)]
     pub(crate) root_image: Option<PathBuf>,
+    #[serde(default)]
+    pub(crate) shared_layers: Vec<Mountspec>,
     #[serde(default)]
     pub(crate) network: NetworkOptions,
     pub(crate) daemon: Daemon,

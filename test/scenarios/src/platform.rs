@@ -60,11 +60,16 @@ impl Platform {
 
     /// Starts hosts only.
     pub fn hosts(options: ClusterOptions) -> anyhow::Result<Self> {
-        Self::build_images()?;
-        Self::on(crate::cluster(options)?)
+        Self::hosts_with_images(options, system_images::small()?.to_owned())
     }
 
-    /// Takes hosts whose daemons the caller starts. A bootstrap takes those that are up.
+    fn hosts_with_images(mut options: ClusterOptions, images: PathBuf) -> anyhow::Result<Self> {
+        options.shared_layers = system_images::shared_layers(&images)?;
+        let cluster = if options.start_daemons { crate::cluster(options)? } else { Cluster::up(options)? };
+        Ok(Self { images, ..Self::installed_on(cluster) })
+    }
+
+    /// Takes hosts whose daemons the caller starts. A bootstrap takes those that are up. They pull all layers themselves.
     pub fn on(cluster: Cluster) -> anyhow::Result<Self> {
         Ok(Self { images: system_images::small()?.to_owned(), ..Self::installed_on(cluster) })
     }
@@ -82,14 +87,14 @@ impl Platform {
     /// Starts a cluster of one host whose builds have all languages and reach their package registries.
     pub fn with_languages() -> anyhow::Result<Self> {
         let images = system_images::with_languages()?;
-        let platform = Self { images, ..Self::hosts(ClusterOptions { uplink: true, ..ClusterOptions::default() })? };
+        let platform = Self::hosts_with_images(ClusterOptions { uplink: true, ..ClusterOptions::default() }, images)?;
         platform.bootstrap()?;
         Ok(platform)
     }
 
     /// Starts hosts whose bootstrap will have these images of database engines.
     pub fn hosts_with_engines(options: ClusterOptions, engines: &[&str]) -> anyhow::Result<Self> {
-        Self::installed_on(crate::cluster(options)?).with_engines(engines)
+        Self::hosts_with_images(options, system_images::with_engines(engines)?)
     }
 
     /// Adds these images of database engines to the coming bootstrap.

@@ -1,14 +1,38 @@
 //! The images that a cluster is bootstrapped from.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, ensure};
 use flynn_image::{Config, Silent};
+use flynn_types::host::Mountspec;
+use flynn_types::image::Artifact;
 
 /// Bootstrap knows each by its name without `-small`.
 const RECIPES: [&str; 5] = ["flynn-system", "postgres", "gitreceive", "slugbuilder-24-small", "slugrunner-24-small"];
+
+/// Sharing a layer costs a process at each boot, which is more than the pull of a small layer costs.
+const MIN_SHARED_BYTES: i64 = 4 << 20;
+
+/// Returns the layers of the artifacts in `dir` that hosts share. Hosts still pull the small layers, and installed servers pull all.
+pub(crate) fn shared_layers(dir: &Path) -> anyhow::Result<Vec<Mountspec>> {
+    // Benchmarks, which are optimised, measure the pulls and the memory of real hosts.
+    if !cfg!(debug_assertions) {
+        return Ok(Vec::new());
+    }
+
+    let mut layers = BTreeMap::new();
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "json") {
+            let artifact: Artifact = serde_json::from_slice(&std::fs::read(&path)?)?;
+            layers.extend(artifact.mountspecs().into_iter().map(|layer| (layer.id.clone(), layer)));
+        }
+    }
+    Ok(layers.into_values().filter(|layer| layer.size >= MIN_SHARED_BYTES).collect())
+}
 
 /// Returns the directory of the artifacts, with our programs as they are now. They build no languages.
 pub(crate) fn small() -> anyhow::Result<&'static Path> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use flynn_documents::blocks;
-use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
+use flynn_harness::{ClusterOptions, Daemon, Host, wait_until};
 use flynn_scenarios::{
     CHANGE_TIMEOUT, Node, Platform, User, block_on, busybox, server, subnets, under_load, while_writing,
 };
@@ -297,7 +297,7 @@ fn first_of_five_hosts() -> Platform {
     let args = args.as_flattened().iter().map(|word| (*word).to_owned()).collect();
     let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
     let options = ClusterOptions { hosts: 5, daemon, start_daemons: false, ..ClusterOptions::default() };
-    let mut platform = Platform::on(Cluster::up(options).unwrap()).unwrap().with_engines(&["valkey"]).unwrap();
+    let mut platform = Platform::hosts_with_engines(options, &["valkey"]).unwrap();
     platform.client_delay = Duration::from_millis(100);
     platform.cluster.hosts().skip(1).for_each(|host| host.kill().unwrap());
     platform.cluster.start_daemons().unwrap();

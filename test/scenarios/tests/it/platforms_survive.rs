@@ -55,7 +55,12 @@ fn stored_count(platform: &Platform, app: &App) -> Result<u64, String> {
 #[expect(clippy::print_stderr, reason = "the recovery times are a result")]
 fn a_node_without_power_comes_back_with_its_apps_and_all_that_was_acknowledged() {
     let mut random = seeded_rng("platforms_survive");
-    let platform = Platform::up(ClusterOptions { disk_bytes: Some(DISK_BYTES), ..ClusterOptions::default() }).unwrap();
+
+    // The host pulls its layers, because they must survive too.
+    let options = ClusterOptions { disk_bytes: Some(DISK_BYTES), ..ClusterOptions::default() };
+    let platform = Platform::on(flynn_scenarios::cluster(options).unwrap()).unwrap();
+    platform.bootstrap().unwrap();
+
     let host = platform.cluster.host(0);
     let (app, release) = app(&platform, "shop", "one", 2);
     let mut acknowledged = 0;

@@ -1,6 +1,6 @@
 //! Two of three hosts are gone for good, or the peers of one database server are.
 
-use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
+use flynn_harness::{ClusterOptions, Daemon, Host, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, DatabaseApp, Platform, Report, User, busybox, server};
 use flynn_types::discoverd::Instance;
 use http::Method;
@@ -38,7 +38,7 @@ fn three_of_five_hosts(disk_bytes: Option<u64>) -> Platform {
     let args = vec!["--peer-ips".to_owned(), "10.99.0.11,10.99.0.12,10.99.0.13".to_owned()];
     let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
     let options = ClusterOptions { hosts: 5, daemon, disk_bytes, start_daemons: false, ..ClusterOptions::default() };
-    let platform = Platform::on(Cluster::up(options).unwrap()).unwrap().with_engines(DatabaseApp::IMAGES).unwrap();
+    let platform = Platform::hosts_with_engines(options, DatabaseApp::IMAGES).unwrap();
     platform.cluster.hosts().skip(3).for_each(|host| host.kill().unwrap());
     platform.cluster.start_daemons().unwrap();
     platform.bootstrap().unwrap();
