@@ -25,6 +25,7 @@ mod people;
 mod platform;
 mod register_writers;
 pub mod registers;
+mod release_cache;
 mod report;
 mod resources;
 mod seed;

@@ -11,9 +11,11 @@ use flynn_types::controller::App;
 use flynn_types::status::StatusBody;
 use serde_json::{Value, json};
 
-use crate::{CHANGE_TIMEOUT, Node, Platform, SETTLE_TIMEOUT, wait_until_networked};
+use crate::{CHANGE_TIMEOUT, Node, Platform, SETTLE_TIMEOUT, release_cache, wait_until_networked};
 
 const RELEASE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../script/release");
+/// Each server's link to its cluster's repository. Releases name this path, so that they fit every cluster.
+const REPOSITORY: &str = "/srv/repository";
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(420);
 /// The components whose status has their program's version, one of each system app that has jobs.
 const COMPONENTS: [&str; 7] =
@@ -39,7 +41,13 @@ impl Servers {
             ClusterOptions { hosts, daemon, root_image, network, start_daemons: false, ..ClusterOptions::default() };
         // Each statement of the controller waits for a distant host.
         let command_timeout = if network.round_trip.is_zero() { UPDATE_TIMEOUT } else { UPDATE_TIMEOUT * 3 };
-        Ok(Self { platform: Platform::installed_on(Cluster::up(options)?), command_timeout })
+        let servers = Self { platform: Platform::installed_on(Cluster::up(options)?), command_timeout };
+
+        let repository = servers.dist().join("repository").display().to_string();
+        for host in servers.platform.cluster.hosts() {
+            host.output(["ln", "--symbolic", &repository, REPOSITORY])?;
+        }
+        Ok(servers)
     }
 
     /// The output of `script/release`. The servers see it too.
@@ -49,7 +57,9 @@ impl Servers {
 
     /// Releases the programs under test. `--url` is a directory, which stands for a web server.
     pub fn release(&self, version: &str) -> anyhow::Result<()> {
-        self.release_from(&target_dir()?, version, None)
+        release_cache::reuse_or(&self.platform.cluster.dir(), version, || {
+            self.release_from(&target_dir()?, version, None)
+        })
     }
 
     /// Releases a version whose catalogue has further components.
@@ -87,7 +97,7 @@ impl Servers {
         }
         command.args(["--linux-only", "--version", version]).env("CARGO_TARGET_DIR", target);
         command.arg("--keys").arg(self.platform.cluster.dir().join("keys")).arg("--output").arg(self.dist());
-        let output = command.arg("--url").arg(self.dist().join("repository")).output().context("run script/release")?;
+        let output = command.args(["--url", REPOSITORY]).output().context("run script/release")?;
         ensure!(output.status.success(), "script/release: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
@@ -111,6 +121,18 @@ impl Servers {
     /// Returns the output of a command line that must fail.
     pub fn refused(&self, host: usize, line: &str) -> anyhow::Result<String> {
         self.run(host, &format!("if {line}; then echo it succeeded; exit 1; fi"))
+    }
+
+    /// Runs a script of `dashboard/e2e` against the first server. Returns its output, as an error if it has failed.
+    pub fn browse(&self, script: &mut Command) -> anyhow::Result<String> {
+        // The server has no browser, so this machine's runs in the server's network.
+        let host = self.platform.cluster.host(0);
+        script.env("ADDRESS", host.ip().to_string());
+        let output = host.in_network(|| script.output())??;
+
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(output.status.success(), text);
+        Ok(text)
     }
 
     /// Installs a bundle on a server, and returns the installer's output.

@@ -196,29 +196,29 @@ mod slow {
         let shell = Repository::new(&servers.platform, &user, "shop");
         shell.run("flynn create shop");
 
-        let host = servers.platform.cluster.host(0);
         let in_browser = |words: &[&str]| {
             let mut browser = Command::new(BROWSER_SCRIPT);
-            browser.args(words).env("PROFILE", servers.dist().join("profile")).env("ADDRESS", host.ip().to_string());
+            browser.args(words).env("PROFILE", servers.dist().join("profile"));
             browser.env("DOMAIN", Platform::domain("dashboard").trim_start_matches("dashboard."));
-            // The server has no browser, so this machine's runs in the server's network.
-            let output = host.in_network(|| browser.output()).unwrap().unwrap();
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+            servers.browse(&mut browser)
         };
         let printed = servers.run(0, "flynn-host admin-link").unwrap();
         let link = printed.split_whitespace().find(|word| word.contains("/invitation#")).unwrap();
-        assert_contains(&in_browser(&["accept", link, "admin@example.com", "a password for tests"]), &["flynn login"]);
+        assert_contains(
+            &in_browser(&["accept", link, "admin@example.com", "a password for tests"]).unwrap(),
+            &["flynn login"],
+        );
 
         let add_redis = ["add-database", "shop", "redis"];
         switch_repository(&servers, false);
-        assert_contains(&in_browser(&add_redis), &["Cannot download the engine", "flynn-host download --layers"]);
+        let refusal = in_browser(&add_redis).unwrap_err().to_string();
+        assert_contains(&refusal, &["Cannot download the engine", "flynn-host download --layers"]);
         switch_repository(&servers, true);
-        assert_contains(&in_browser(&add_redis), &["Downloading the engine of Redis"]);
+        assert_contains(&in_browser(&add_redis).unwrap(), &["Downloading the engine of Redis"]);
         shell.run("flynn redis redis-cli set colour green");
 
         for step in ["drain", "undo-drain", "drain", "remove-host"] {
-            let output = in_browser(&[step, "host4"]);
-            assert!(!output.contains(" failed at "), "{output}");
+            in_browser(&[step, "host4"]).unwrap();
         }
         assert!(!servers.run(0, "flynn-host list").unwrap().contains("host4"));
         assert_contains(&shell.run("flynn redis redis-cli get colour"), &["green"]);

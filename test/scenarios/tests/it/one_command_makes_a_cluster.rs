@@ -52,17 +52,13 @@ fn start_authority(servers: &Servers) -> (Pebble, Program) {
 }
 
 fn go_through_the_checklist(servers: &Servers, link: &str, pebble: &Pebble, bucket: &Bucket, credentials: &[String]) {
-    let host = servers.platform.cluster.host(0);
     let mut browser = Command::new(BROWSER_SCRIPT);
-    browser.arg(link).env("ADDRESS", host.ip().to_string()).env("UPDATE", "yes");
+    browser.arg(link).env("UPDATE", "yes");
     browser.env("ACME_DIRECTORY", pebble.directory().replace("localhost", "127.0.0.1"));
     browser.env("BACKUP_URL", format!("s3://{}/cluster", bucket.name));
     browser.envs(credentials.iter().filter_map(|assignment| assignment.split_once('=')));
     browser.env("KEY_FILE", servers.dist().join("backup-key.txt")).env("JOIN_FILE", servers.dist().join("join.txt"));
-
-    // The server has no browser, so this machine's runs in the server's network.
-    let output = host.in_network(|| browser.output()).unwrap().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));
+    servers.browse(&mut browser).unwrap();
 }
 
 fn a_second_server_joins_with_the_clusters_command(servers: &Servers) {
