@@ -8,6 +8,9 @@ use flynn_types::id::HostId;
 
 use crate::{Node, SETTLE_TIMEOUT, block_on};
 
+const LEADER_FOUND: &str = r#"msg="the cluster has a leader""#;
+const LEADER_LOST: &str = r#"msg="no leader is known""#;
+
 /// Starts a cluster and waits until all hosts have their network and agree on the Raft leader.
 pub fn cluster(options: ClusterOptions) -> anyhow::Result<Cluster> {
     let voters = options.hosts.min(3);
@@ -64,15 +67,32 @@ pub fn raft_leader(node: Node<'_>) -> Result<String, String> {
     consensus(node).map(|(leader, _)| leader)
 }
 
+fn daemon_log(host: Host<'_>) -> String {
+    std::fs::read_to_string(host.dir().join("log/flynn-host.log")).unwrap_or_default()
+}
+
+/// Waits until no host is a candidate. This reads the logs, because a candidate's API names the leader of the other hosts.
+pub fn wait_until_elections_end(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
+    wait_until(limit, "every host follows a leader", || {
+        for host in cluster.hosts() {
+            let log = daemon_log(host);
+            if log.rfind(LEADER_FOUND) <= log.rfind(LEADER_LOST) {
+                return Err(format!("{} has none", host.id()));
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Returns the Raft terms that had a leader, according to the daemons' logs.
 pub fn elections(cluster: &Cluster) -> BTreeSet<u64> {
-    let logs = cluster.hosts().map(|host| std::fs::read_to_string(host.dir().join("log/flynn-host.log")));
+    let logs = cluster.hosts().map(daemon_log);
     let term = |line: &str| {
-        let led = line.contains("msg=\"the cluster has a leader\"") && line.contains(" leads=true ");
+        let led = line.contains(LEADER_FOUND) && line.contains(" leads=true ");
         let term = line.split(" term=").nth(1)?.split_whitespace().next()?;
         if led { term.parse().ok() } else { None }
     };
-    logs.flat_map(|log| log.unwrap_or_default().lines().filter_map(term).collect::<Vec<_>>()).collect()
+    logs.flat_map(|log| log.lines().filter_map(term).collect::<Vec<_>>()).collect()
 }
 
 /// Waits until every running host knows the same leader and this many members, all of them running.

@@ -38,7 +38,9 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 pub use api_writer::{ApiWriter, WriteLog, while_writing};
-pub use cluster::{cluster, elections, raft_leader, subnets, wait_until_formed, wait_until_networked};
+pub use cluster::{
+    cluster, elections, raft_leader, subnets, wait_until_elections_end, wait_until_formed, wait_until_networked,
+};
 pub use crashing::Dependency;
 pub use database_app::{DatabaseApp, Fault};
 pub use event_recorder::EventRecorder;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use flynn_harness::{ClusterOptions, repeats, wait_until};
 use flynn_scenarios::{
     EventRecorder, Node, SETTLE_TIMEOUT, check_holds_for, cluster, elections, raft_leader, seeded_rng,
-    wait_until_formed, with_register_writers,
+    wait_until_elections_end, wait_until_formed, with_register_writers,
 };
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
@@ -77,6 +77,8 @@ fn writes_continue_during_a_one_way_partition() {
     let history = with_register_writers(&cluster, |history| {
         for round in 0..repeats().max(pairs.len() + 1) {
             // The partitioned host may have started an election, which deposes the leader once the partition heals.
+            // That must not count against the next partition.
+            wait_until_elections_end(&cluster, SETTLE_TIMEOUT).unwrap();
             let leader =
                 wait_until(PROGRESS_TIMEOUT, "a leader is known", || raft_leader(Node::of(cluster.host(0)))).unwrap();
             let elected = elections(&cluster);
