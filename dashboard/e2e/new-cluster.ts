@@ -130,13 +130,8 @@ async function lookAtTheClustersPages({ admin }: Story) {
   });
 }
 
-async function update({ admin }: Story) {
-  if (UPDATE !== "yes") return;
-
-  await admin.follow("Cluster", "Updates");
-  await admin.waitUntilLoaded();
-  assert.equal(await admin.banner("Update finished").count(), 0, "a new cluster reports an update");
-
+/** Returns the version that the page of updates offers. */
+async function waitForOffer(admin: Visit): Promise<string> {
   const start = admin.button(/^Update to /);
   // The hosts offer no update while a component is still restarting.
   await waitUntil("the cluster offers an update", async () => {
@@ -147,10 +142,36 @@ async function update({ admin }: Story) {
     return false;
   });
 
-  const version = (await start.innerText()).replace("Update to ", "").trim();
-  await start.click();
+  return (await start.innerText()).replace("Update to ", "").trim();
+}
+
+/** Returns false if the cluster refuses because of its health. An emulated server misses a probe now and then. */
+async function tryToStartUpdate(admin: Visit, version: string): Promise<boolean> {
+  await admin.button(`Update to ${version}`).click();
   await admin.check("update", admin.button("Start update"));
-  await admin.submit();
+
+  try {
+    await admin.submit();
+    return true;
+  } catch (error) {
+    if (!/the cluster is unhealthy|the status service does not respond/.test(String(error))) throw error;
+    console.error(String(error));
+  }
+
+  await admin.page.reload();
+  await waitForOffer(admin);
+  return false;
+}
+
+async function update({ admin }: Story) {
+  if (UPDATE !== "yes") return;
+
+  await admin.follow("Cluster", "Updates");
+  await admin.waitUntilLoaded();
+  assert.equal(await admin.banner("Update finished").count(), 0, "a new cluster reports an update");
+
+  const version = await waitForOffer(admin);
+  await waitUntil("the cluster accepts the update", () => tryToStartUpdate(admin, version));
   await admin.check("updating", admin.banner(/^Update /));
 
   const text = await waitForEnd(admin, "Update");
