@@ -82,11 +82,13 @@ async fn find_update(shared: &Shared) -> Result<Option<(Repository, Version)>, S
     if Stamp::own().is_some_and(|stamp| stamp.version > version) {
         return Ok(None);
     }
-    let state = check_cluster(shared).await?;
+    let state = check_no_maintenance(shared).await?;
+    shared.cluster.check_health().await?;
     Ok(state.needs_update(&shared.cluster, version, false).await?.then_some((repository, version)))
 }
 
-async fn check_cluster(shared: &Shared) -> Result<flynn_update::State, String> {
+/// Fails while an update or a patch runs. Otherwise returns the stored state of updates.
+async fn check_no_maintenance(shared: &Shared) -> Result<flynn_update::State, String> {
     let state = flynn_update::State::read(&shared.cluster).await.map_err(|err| with_causes(&err))?;
     if let Some(update) = state.running() {
         return Err(format!("the update to {} is running", update.version));
@@ -94,7 +96,6 @@ async fn check_cluster(shared: &Shared) -> Result<flynn_update::State, String> {
     if shared.lifecycle.roster().await.map_err(|err| with_causes(&err))?.running_patch().is_some() {
         return Err("a patch is running".to_owned());
     }
-    shared.cluster.check_health().await?;
     Ok(state)
 }
 
@@ -140,8 +141,9 @@ async fn download_and_start(shared: &Shared, repository: &Repository, version: V
         .await
         .map_err(|err| with_causes(&err))?;
 
-    // A download can take an hour, in which much may have changed.
-    let checked = check_cluster(shared).await?;
+    // A download can take an hour, in which much may have changed. Health is no condition here: the download's own load
+    // can make a small server miss a probe, and the update waits for health before it changes anything.
+    let checked = check_no_maintenance(shared).await?;
     if !checked.needs_update(&shared.cluster, version, false).await? {
         return Ok(());
     }
