@@ -12,6 +12,7 @@ use axum::extract::ConnectInfo;
 use axum::http::{HeaderName, HeaderValue, Request, StatusCode, Version, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_types::error::ApiError;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -66,7 +67,17 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves until `shutdown` is cancelled. Then it closes event streams and lets requests finish within the grace period.
 /// Upgraded connections outlive the server.
-pub async fn serve(
+pub fn serve(
+    listener: TcpListener,
+    router: Router,
+    shutdown: CancellationToken,
+    options: ServerOptions,
+) -> BoxFuture<'static, io::Result<()>> {
+    // Boxed, so that only this crate compiles the server. See `profile.dev` in the workspace's Cargo.toml.
+    Box::pin(serve_until_shutdown(listener, router, shutdown, options))
+}
+
+async fn serve_until_shutdown(
     listener: TcpListener,
     router: Router,
     shutdown: CancellationToken,

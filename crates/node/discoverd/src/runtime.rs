@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use flynn_types::discoverd::{Instance, LeaderType};
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -54,7 +55,12 @@ pub enum StartError {
 impl Discoverd {
     /// Starts a node and serves on `listeners` at once. It does not wait for a leader, nor for the store: one that
     /// cannot be opened now (full disk, still held by the previous process) is retried indefinitely.
-    pub async fn start(config: Config, listeners: Vec<TcpListener>) -> Result<Self, StartError> {
+    pub fn start(config: Config, listeners: Vec<TcpListener>) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed, so that only this crate compiles Raft and the server. See `profile.dev` in the workspace's Cargo.toml.
+        Box::pin(Self::start_tasks(config, listeners))
+    }
+
+    async fn start_tasks(config: Config, listeners: Vec<TcpListener>) -> Result<Self, StartError> {
         if config.host_id.is_empty() {
             return Err(StartError::NoHostId);
         }

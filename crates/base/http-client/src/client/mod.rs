@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
@@ -91,6 +92,9 @@ pub fn path_segment(text: &str) -> String {
     // Unescaped, these would be relative path segments.
     if matches!(text, "." | "..") { out.replace('.', "%2E") } else { out }
 }
+
+/// Boxed, so that only this crate compiles the steps of a request. See `profile.dev` in the workspace's Cargo.toml.
+type Pending<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
 impl Client {
     /// A client of the server at `base`, such as `http://10.0.0.1:1113`. Servers of `https` need a certificate that
@@ -275,9 +279,14 @@ impl Client {
         self.within_timeout(&url, work).await
     }
 
-    async fn send_once(&self, mut request: Request<Bytes>, url: &str) -> Result<Response<Incoming>, ClientError> {
-        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
-        self.inner.request(self.egress.authorize(request.map(buffered))).await.map_err(|err| connect_error(url, &err))
+    fn send_once<'a>(&'a self, mut request: Request<Bytes>, url: &'a str) -> Pending<'a, Response<Incoming>> {
+        Box::pin(async move {
+            request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
+            self.inner
+                .request(self.egress.authorize(request.map(buffered)))
+                .await
+                .map_err(|err| connect_error(url, &err))
+        })
     }
 
     fn encode<B: Serialize + ?Sized>(&self, body: &B) -> Result<Bytes, ClientError> {
@@ -295,8 +304,10 @@ impl Client {
         serde_json::from_slice(&bytes).map_err(|err| ClientError::Decode { url, reason: err.to_string() })
     }
 
-    async fn collect(&self, method: Method, path: &str, body: Option<Bytes>) -> Result<(String, Bytes), ClientError> {
-        self.with_retries(&method, || self.collect_once(method.clone(), path, body.clone())).await
+    fn collect<'a>(&'a self, method: Method, path: &'a str, body: Option<Bytes>) -> Pending<'a, (String, Bytes)> {
+        Box::pin(
+            async move { self.with_retries(&method, || self.collect_once(method.clone(), path, body.clone())).await },
+        )
     }
 
     /// Retries a request while that is safe, until the retry period is over.
@@ -343,33 +354,35 @@ impl Client {
     }
 
     /// Sends a request and follows redirects: all kinds for GET, only 307 and 308 for other methods.
-    async fn request(
-        &self,
+    fn request<'a>(
+        &'a self,
         method: Method,
-        url: &str,
+        url: &'a str,
         body: Option<Bytes>,
-        extra: &HeaderMap,
-    ) -> Result<Response<Incoming>, ClientError> {
-        let mut target = url.to_owned();
-        let mut trusted = self.is_below_base(url);
-        for _ in 0..=MAX_REDIRECTS {
-            let response = self.connect_and_send(&method, &target, body.as_ref(), extra, trusted).await?;
-            let redirects = match response.status() {
-                StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
-                StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND | StatusCode::SEE_OTHER => method == Method::GET,
-                _ => false,
-            };
-            match response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok()) {
-                Some(location) if redirects => {
-                    let from = url::Url::parse(&target).map_err(|_| ClientError::Url(target.clone()))?;
-                    let to = from.join(location).map_err(|_| ClientError::Url(location.to_owned()))?;
-                    trusted &= from.host_str() == to.host_str() && from.scheme() == to.scheme();
-                    target = to.into();
+        extra: &'a HeaderMap,
+    ) -> Pending<'a, Response<Incoming>> {
+        Box::pin(async move {
+            let mut target = url.to_owned();
+            let mut trusted = self.is_below_base(url);
+            for _ in 0..=MAX_REDIRECTS {
+                let response = self.connect_and_send(&method, &target, body.as_ref(), extra, trusted).await?;
+                let redirects = match response.status() {
+                    StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
+                    StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND | StatusCode::SEE_OTHER => method == Method::GET,
+                    _ => false,
+                };
+                match response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok()) {
+                    Some(location) if redirects => {
+                        let from = url::Url::parse(&target).map_err(|_| ClientError::Url(target.clone()))?;
+                        let to = from.join(location).map_err(|_| ClientError::Url(location.to_owned()))?;
+                        trusted &= from.host_str() == to.host_str() && from.scheme() == to.scheme();
+                        target = to.into();
+                    }
+                    _ => return Ok(response),
                 }
-                _ => return Ok(response),
             }
-        }
-        Err(ClientError::Decode { url: url.to_owned(), reason: format!("more than {MAX_REDIRECTS} redirects") })
+            Err(ClientError::Decode { url: url.to_owned(), reason: format!("more than {MAX_REDIRECTS} redirects") })
+        })
     }
 
     async fn connect_and_send(
