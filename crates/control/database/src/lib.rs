@@ -23,6 +23,7 @@ pub mod owners;
 mod pool;
 pub mod saved_dumps;
 pub mod tasks;
+mod trim;
 
 pub use liveness::connect;
 pub use migrate::{apply_migration, migrate_alone};

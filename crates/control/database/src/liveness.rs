@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection};
@@ -17,9 +18,10 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 static WATCHED_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// Opens a connection outside of a pool.
-pub async fn connect(options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+pub fn connect(options: &PgConnectOptions) -> BoxFuture<'_, sqlx::Result<PgConnection>> {
     watch_connections(options);
-    PgConnection::connect_with(options).await
+    // Boxed, so that only this crate compiles the login. See `profile.dev` in the workspace's Cargo.toml.
+    Box::pin(PgConnection::connect_with(options))
 }
 
 /// Covers all connections to the server's port, for the rest of the process's life.

@@ -1,10 +1,14 @@
 //! Pools of connections.
+//!
+//! The functions that may log in return boxed futures, so that this crate compiles the hashing of the password. See
+//! `profile.dev` in the workspace's Cargo.toml.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use flynn_tasks::Backoff;
+use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{FromRow as _, PgPool, Postgres, Transaction};
@@ -27,8 +31,6 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(1);
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longer than the pauses of background tasks, because each new connection costs the server a process and a login.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(70);
-/// How often half of the idle connections are closed.
-const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 /// How long to wait at startup for a writable database.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -96,20 +98,8 @@ pub fn pool_with(
         })
         .connect_lazy_with(options);
 
-    tokio::spawn(trim(pool.clone()));
+    tokio::spawn(crate::trim::run(pool.clone()));
     pool
-}
-
-/// Shrinks the pool after a burst, until it is closed. Each connection is a server process with its own memory, and none of
-/// them would reach the idle timeout, because the pool uses them in rotation.
-async fn trim(pool: PgPool) {
-    while pool.close_event().do_until(tokio::time::sleep(TRIM_INTERVAL)).await.is_ok() {
-        for _ in 0..pool.num_idle() / 2 {
-            if let Some(connection) = pool.try_acquire() {
-                let _ = connection.close().await; // it is dropped in any case
-            }
-        }
-    }
 }
 
 /// Logs once when the database stops accepting writes, and once when it recovers.
@@ -131,8 +121,8 @@ impl ReadOnlyLog {
 }
 
 /// Returns a connection. During a failover, waits until the new primary accepts writes.
-pub async fn acquire(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-    retry_during_failover(pool, || pool.acquire()).await
+pub fn acquire(pool: &PgPool) -> BoxFuture<'_, sqlx::Result<PoolConnection<Postgres>>> {
+    Box::pin(retry_during_failover(pool, || pool.acquire()))
 }
 
 /// Like [`acquire`], and starts a transaction.
@@ -141,19 +131,24 @@ pub async fn begin(pool: &PgPool) -> Result<Transaction<'static, Postgres>, sqlx
 }
 
 /// Like [`begin`], with a custom statement that can set the isolation level.
-pub async fn begin_with(pool: &PgPool, statement: &'static str) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-    retry_during_failover(pool, || pool.begin_with(statement)).await
+pub fn begin_with<'a>(
+    pool: &'a PgPool,
+    statement: &'static str,
+) -> BoxFuture<'a, sqlx::Result<Transaction<'static, Postgres>>> {
+    Box::pin(retry_during_failover(pool, move || pool.begin_with(statement)))
 }
 
 /// Listens to channels on a separate connection, so that the pool does not lose one permanently. It does not reconnect
 /// eagerly: the caller has to catch up on missed notifications.
-pub async fn listen(pool: &PgPool, channels: &[&str]) -> Result<PgListener, sqlx::Error> {
-    let own = PgPoolOptions::new().max_connections(1).acquire_timeout(ACQUIRE_TIMEOUT);
-    let mut listener = PgListener::connect_with(&own.connect_lazy_with((*pool.connect_options()).clone())).await?;
-    listener.ignore_pool_close_event(true);
-    listener.eager_reconnect(false);
-    listener.listen_all(channels.iter().copied()).await?;
-    Ok(listener)
+pub fn listen<'a>(pool: &'a PgPool, channels: &'a [&str]) -> BoxFuture<'a, sqlx::Result<PgListener>> {
+    Box::pin(async move {
+        let own = PgPoolOptions::new().max_connections(1).acquire_timeout(ACQUIRE_TIMEOUT);
+        let mut listener = PgListener::connect_with(&own.connect_lazy_with((*pool.connect_options()).clone())).await?;
+        listener.ignore_pool_close_event(true);
+        listener.eager_reconnect(false);
+        listener.listen_all(channels.iter().copied()).await?;
+        Ok(listener)
+    })
 }
 
 async fn retry_during_failover<T, F>(pool: &PgPool, connect: impl Fn() -> F) -> Result<T, sqlx::Error>
@@ -194,10 +189,12 @@ where
 }
 
 /// Waits up to five minutes until the database takes writes.
-pub async fn wait_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-    let cancel = CancellationToken::new(); // the caller drops this future instead
-    let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
-    flynn_tasks::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
+pub fn wait_writable(pool: &PgPool) -> BoxFuture<'_, sqlx::Result<PoolConnection<Postgres>>> {
+    Box::pin(async move {
+        let cancel = CancellationToken::new(); // the caller drops this future instead
+        let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
+        flynn_tasks::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
+    })
 }
 
 /// A new primary is the leader shortly before it accepts writes. Connecting again and again would slow it down.
