@@ -39,10 +39,17 @@ impl Runtime {
         }
         self.inner.cpu_samples.lock().remove(run_dir);
         let run_dir = run_dir.to_owned();
-        let removed = flynn_tasks::blocking(move || remove_files(&run_dir)).await;
+        let runtime = self.clone();
+        let removed = flynn_tasks::blocking(move || runtime.clear_run_dir(&run_dir)).await;
         if let Err(err) = removed {
             warn!(%err, "removing the container's files failed");
         }
+    }
+
+    /// Removes a container's files, and forgets what was read from them. Blocks on the disk.
+    pub(crate) fn clear_run_dir(&self, run_dir: &Path) {
+        remove_files(run_dir);
+        self.inner.sampled_cgroups.lock().remove(run_dir);
     }
 
     async fn empty_cgroup(&self, cgroup: &str) {
@@ -73,7 +80,7 @@ impl Runtime {
 }
 
 /// Removes the loop device and the files of an earlier or exited container.
-pub(crate) fn remove_files(run_dir: &Path) {
+fn remove_files(run_dir: &Path) {
     if let Some(number) = bundle::load(run_dir).ok().and_then(|config| config.loop_device) {
         profile::release_loop_device(number);
     }

@@ -64,6 +64,8 @@ pub(crate) struct Inner {
     pub(crate) empty_namespace: Option<EmptyNamespace>,
     /// The previous CPU time of each run directory's container, for computing percentages.
     pub(crate) cpu_samples: Mutex<HashMap<PathBuf, (u64, Instant)>>,
+    /// The cgroup of each run directory whose usage was read.
+    pub(crate) sampled_cgroups: Mutex<HashMap<PathBuf, String>>,
     /// The earliest start of the next pause. Locked during a pause.
     pub(crate) next_pause: Mutex<Instant>,
 }
@@ -86,7 +88,14 @@ impl Runtime {
             .ok();
         let next_pause = Mutex::new(Instant::now());
         Ok(Self {
-            inner: Arc::new(Inner { config, cgroups, empty_namespace, cpu_samples: Mutex::default(), next_pause }),
+            inner: Arc::new(Inner {
+                config,
+                cgroups,
+                empty_namespace,
+                cpu_samples: Mutex::default(),
+                sampled_cgroups: Mutex::default(),
+                next_pause,
+            }),
         })
     }
 

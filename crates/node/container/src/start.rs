@@ -17,7 +17,6 @@ use tracing::debug;
 use crate::bundle::{self, Outcome, SupervisorConfig, UserNamespaceConfig};
 use crate::cgroup::CgroupError;
 use crate::client::Container;
-use crate::destroy::remove_files;
 use crate::oci::{self, InvalidSpec};
 use crate::profile::{self, ProfileError};
 use crate::runtime::Runtime;
@@ -111,9 +110,10 @@ impl Runtime {
             ..SupervisorConfig::default()
         };
         let directory = run_dir.to_owned();
+        let runtime = self.clone();
         let log = blocking(move || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-            remove_files(&directory);
+            runtime.clear_run_dir(&directory);
             bundle::save(&directory, &config)?;
             bundle::open_log(&directory)
         });

@@ -36,7 +36,8 @@ struct Traffic {
 impl Runtime {
     /// Reads the usage of the container of `run_dir`; takes a fraction of a millisecond.
     pub fn stats(&self, run_dir: &Path) -> Result<JobStats, StatsError> {
-        let (config, usage) = self.usage(run_dir)?;
+        let config = config(run_dir)?;
+        let usage = self.usage(run_dir)?;
         let traffic = if config.host_network { Traffic::default() } else { traffic_of(run_dir) };
         Ok(JobStats {
             job_id: config.container_id,
@@ -63,19 +64,31 @@ impl Runtime {
 
     /// Returns the CPU time since the container's start. Unlike [`Self::stats`], this does not begin a new span for the rate.
     pub fn cpu_nanos(&self, run_dir: &Path) -> Result<u64, StatsError> {
-        Ok(self.usage(run_dir)?.1.cpu_nanos)
+        Ok(self.usage(run_dir)?.cpu_nanos)
     }
 
     /// Returns the unreclaimable memory in use and the limit, in bytes.
     pub fn memory(&self, run_dir: &Path) -> Result<(u64, u64), StatsError> {
-        let config = config(run_dir)?;
-        self.inner.cgroups.memory(&config.cgroup).map_err(|err| unreadable(run_dir, err))
+        let cgroup = self.sampled_cgroup(run_dir)?;
+        self.inner.cgroups.memory(&cgroup).map_err(|err| unreadable(run_dir, err))
     }
 
-    fn usage(&self, run_dir: &Path) -> Result<(SupervisorConfig, Usage), StatsError> {
-        let config = config(run_dir)?;
-        let usage = self.inner.cgroups.usage(&config.cgroup).map_err(|err| unreadable(run_dir, err))?;
-        Ok((config, usage))
+    fn usage(&self, run_dir: &Path) -> Result<Usage, StatsError> {
+        let cgroup = self.sampled_cgroup(run_dir)?;
+        self.inner.cgroups.usage(&cgroup).map_err(|err| unreadable(run_dir, err))
+    }
+
+    /// Reads the supervisor's file only once, because parsing its filter of system calls takes longer than a sample.
+    fn sampled_cgroup(&self, run_dir: &Path) -> Result<String, StatsError> {
+        // The lock covers the read, so that the entry of a container that is being destroyed cannot come back.
+        let mut cgroups = self.inner.sampled_cgroups.lock();
+        if let Some(cgroup) = cgroups.get(run_dir) {
+            return Ok(cgroup.clone());
+        }
+
+        let cgroup = config(run_dir)?.cgroup;
+        cgroups.insert(run_dir.to_owned(), cgroup.clone());
+        Ok(cgroup)
     }
 
     /// CPU time since the previous call, in percent of one core; 0 the first time.
