@@ -139,6 +139,18 @@ fn the_client_uses_nothing_that_only_linux_has() {
 }
 
 #[test]
+fn no_unit_test_is_switched_off() {
+    let sources = texts(".rs");
+    let mut wrong = Vec::new();
+    for (manifest, _) in manifests().filter(|(_, text)| text.contains("\ntest = false")) {
+        let folder = manifest.replace("Cargo.toml", "src/");
+        let with_tests = sources.iter().filter(|(file, text)| file.starts_with(&folder) && text.contains("cfg(test)"));
+        wrong.extend(with_tests.map(|(file, _)| file.clone()));
+    }
+    report("these tests never run, because their package has `test = false`:", wrong);
+}
+
+#[test]
 fn versions_and_features_are_in_one_place() {
     let mut wrong = Vec::new();
     for (file, text) in manifests() {

@@ -7,6 +7,7 @@ mod delete;
 pub mod pending;
 mod privileges;
 mod rules;
+pub mod service_list;
 mod services;
 
 pub use access::{TOOL_APPS, as_tool};
