@@ -392,7 +392,7 @@ impl Host<'_> {
             }
         });
         match ended {
-            Ok(None) => Ok(()),
+            Ok(None) => self.cluster.weigh_jobs_by_hosts(),
             Ok(Some(how)) => bail!("the daemon of {id} ended before it was ready: {how}\n{}", self.cluster.logs()),
             Err(err) => Err(err.context(self.cluster.logs())),
         }

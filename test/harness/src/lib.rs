@@ -26,6 +26,7 @@
 mod balancer;
 mod cluster;
 mod control;
+mod cpu_weight;
 mod delay;
 mod host;
 pub mod host_init;
