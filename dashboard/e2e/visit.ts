@@ -1,9 +1,13 @@
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import axe from "axe-core";
+import type axe from "axe-core";
 import type { Locator, Page } from "playwright-core";
 
 export const DESKTOP = { width: 1360, height: 860 };
 const PHONE = { width: 375, height: 740 };
+
+/** Every new page parses this, so it is the minified build. */
+const AXE_SOURCE = readFileSync(new URL(import.meta.resolve("axe-core/axe.min.js")), "utf8");
 
 /** A browser tab that checks the dashboard's pages for accessibility, script errors and violations of the CSP. */
 export class Visit {
@@ -159,7 +163,7 @@ export class Visit {
 
   async #runAxe(options: axe.RunOptions): Promise<void> {
     // The CSP would refuse a script tag.
-    if (!(await this.page.evaluate(() => "axe" in window))) await this.page.evaluate(axe.source);
+    if (!(await this.page.evaluate(() => "axe" in window))) await this.page.evaluate(AXE_SOURCE);
 
     // React Aria's announcements outlive the buttons that they name, and its tooltips are outside of all landmarks.
     const parameters = [

@@ -64,7 +64,7 @@ impl Platform {
     }
 
     fn hosts_with_images(mut options: ClusterOptions, images: PathBuf) -> anyhow::Result<Self> {
-        options.shared_layers = system_images::shared_layers(&images)?;
+        options.shared_layers.extend(system_images::shared_layers(&images)?);
         let cluster = if options.start_daemons { crate::cluster(options)? } else { Cluster::up(options)? };
         Ok(Self { images, ..Self::installed_on(cluster) })
     }
@@ -249,8 +249,8 @@ impl Platform {
     /// The process type `web` of [`Platform::release`].
     pub fn web(app: &App, script: &str) -> Value {
         let service = format!("{}-web", app.name);
-        // Busybox starts a process for each check.
-        let check = json!({"type": "http", "interval": 250_000_000, "threshold": 1, "kill_down": false});
+        // Busybox starts a process for each check. A job that is starting is checked more often anyway.
+        let check = json!({"type": "http", "interval": 1_000_000_000, "threshold": 1, "kill_down": false});
         json!({
             "args": ["/bin/sh", "-c", script],
             "ports": [{"port": 8080, "proto": "tcp", "service": {"name": service, "create": true, "check": check}}],

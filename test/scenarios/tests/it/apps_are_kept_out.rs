@@ -1,5 +1,7 @@
 //! The platform's internal APIs refuse the jobs of apps, and the components that have no business there.
 
+use std::time::Duration;
+
 use flynn_harness::{ClusterOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on, server, under_load};
 use flynn_types::controller::App;
@@ -20,7 +22,8 @@ use crate::keys_are_rotated::{the_certificate_is_replaced, the_key_is_replaced};
 
 #[test]
 fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
-    let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+    let mut platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
+    platform.client_delay = Duration::from_millis(100);
     let user = User::at(&platform).unwrap();
     let shop = platform.create_app("shop").unwrap();
     let release = platform.release(&shop, &server("shop")).unwrap();

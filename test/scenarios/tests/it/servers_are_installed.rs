@@ -1,5 +1,7 @@
 //! An operator installs Flynn on a fresh server, updates it step by step, and removes it.
 
+use std::time::Duration;
+
 use flynn_documents::blocks;
 use flynn_harness::wait_until;
 use flynn_scenarios::{CHANGE_TIMEOUT, Servers, User, under_load};
@@ -19,7 +21,8 @@ const TRACES: &str = "find / -xdev -path /tmp -prune -o \\( ! -type d -o -name '
 
 #[test]
 fn an_operator_installs_updates_pins_and_removes_flynn() {
-    let servers = Servers::boot(1).unwrap();
+    let mut servers = Servers::boot(1).unwrap();
+    servers.platform.client_delay = Duration::from_millis(100);
     let (platform, host) = (&servers.platform, servers.platform.cluster.host(0));
     let run = |line: &str| servers.run(0, line).unwrap();
     let refused = |line: &str| servers.refused(0, line).unwrap();

@@ -5,6 +5,7 @@ mod model;
 mod sequences;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use flynn_harness::{ClusterOptions, wait_until};
@@ -59,7 +60,9 @@ fn ask_job(platform: &Platform, app_id: &str, path: &str, urls: &BTreeSet<String
 /// Both parts share a cluster, because starting it and its databases takes as long as either part.
 #[test]
 fn a_developer_leaves_under_load_and_two_teams_stay_apart() {
-    let platform = cluster(ClusterOptions::default(), &["postgres-17", "valkey", "mariadb"], None);
+    let mut platform = cluster(ClusterOptions::default(), &["postgres-17", "valkey", "mariadb"], None);
+    // Each request logs in at four databases. Without this rest, the logins would leave little of the processor to the rotations.
+    platform.client_delay = Duration::from_secs(1);
     let user = User::at(&platform).unwrap();
 
     let operator = Repository::new(&platform, &user, "operator");
