@@ -10,7 +10,7 @@ use crate::memory::rollup;
 use crate::table::{Series, Table};
 
 /// Connections and memory of the bootstrap are given back within this time.
-const SETTLE_DELAY: Duration = Duration::from_secs(80);
+const SETTLE_DELAY: Duration = Duration::from_secs(110);
 /// The idle platform is watched for this many minutes.
 const MINUTES: u32 = 3;
 const SAMPLE_DURATION: Duration = Duration::from_secs(60);

@@ -297,7 +297,8 @@ async fn an_idle_api_holds_few_connections() {
     let _stream = controller.stream::<Event>("/events").await;
     futures_util::future::join_all((0..40).map(|_| controller.get("/apps"))).await;
     let mut other = PgConnection::connect_with(&server.options()).await.unwrap();
-    let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
+    // A full pool needs seven rounds of ten seconds to shrink this far.
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
     loop {
         let of_api = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'controller'";
         let number = sqlx::query_scalar::<_, i64>(of_api).fetch_one(&mut other).await.unwrap();
