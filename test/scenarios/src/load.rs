@@ -72,8 +72,13 @@ pub fn under_load_via<T: Send>(
         }
     };
     let result = std::thread::scope(|scope| {
-        for router_host in router_hosts.iter().copied().cycle().take(CLIENTS.max(router_hosts.len())) {
-            scope.spawn(move || send_requests(router_host));
+        let clients = u32::try_from(CLIENTS.max(router_hosts.len())).expect("a cluster has few hosts");
+        for (client, router_host) in (0..clients).zip(router_hosts.iter().copied().cycle()) {
+            scope.spawn(move || {
+                // Clients that rest at the same time would miss a short outage.
+                std::thread::sleep(platform.client_delay * client / clients);
+                send_requests(router_host);
+            });
         }
         // Also when `work` panics.
         let _stop = StopOnDrop(stop);
