@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use flynn_test_controller::{Caller, Company, JOB, MARKER, RESOURCE};
-use http::Method;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 const TABLE: &str = include_str!("endpoints.txt");
@@ -75,7 +75,10 @@ fn body(company: &Company, method: &Method, pattern: &str) -> Value {
 async fn outcome(company: &Company, caller: &Caller<'_>, method: &Method, pattern: &str) -> String {
     let before = company.audit("kind=refusal&count=1").await;
     let response = caller.send(method.clone(), &url(company, pattern), &body(company, method, pattern)).await;
-    let is_refused = company.audit("kind=refusal&count=1").await != before;
+
+    // The log limits how often it records invalid credentials, so their entries depend on how long this test has run.
+    let is_authenticated = response.status != StatusCode::UNAUTHORIZED;
+    let is_refused = is_authenticated && company.audit("kind=refusal&count=1").await != before;
     format!("{}{}", response.status.as_u16(), if is_refused { "!" } else { " " })
 }
 
