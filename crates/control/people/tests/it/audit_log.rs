@@ -64,3 +64,17 @@ async fn a_daemon_that_polls_a_list_gets_one_entry() {
     let entries = company.audit("kind=reveal").await;
     assert_eq!(entries.iter().filter(|entry| entry.request == "GET /releases").count(), 1);
 }
+
+#[tokio::test]
+async fn a_script_that_retries_with_a_revoked_token_cannot_fill_the_log() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    let (revoked, token) = company.deploy_token(&admin).await;
+    admin.delete(&format!("/tokens/{}", token.id)).await.empty();
+
+    for _ in 0..70 {
+        assert_eq!(revoked.get("/apps/shop").await.status.as_u16(), 401);
+    }
+
+    assert_eq!(company.audit("kind=refusal&count=100").await.len(), 60);
+}
