@@ -1,4 +1,4 @@
-//! Gives the jobs of a cluster their share of a busy machine.
+//! Sets the CPU weight of a cluster's cgroup.
 //!
 //! The kernel divides the processor evenly among sessions and top-level cgroups. Each daemon and each test's database server has
 //! a session, but all jobs of a cluster are in one cgroup. Without a higher weight, dozens of jobs would count as one of those.
