@@ -88,7 +88,7 @@ impl ArchivedLog for Postgres {
 
         let origin = self.timelines(&mut sql).await?.0.origin();
         let oldest = sql.oldest_wal().await.map_err(unavailable)?.0;
-        sql.close().await;
+        self.background_sessions.put(sql);
         Ok(LogMark { origin, time, position, file_start: position - position % SEGMENT_BYTES, oldest })
     }
 
@@ -96,7 +96,7 @@ impl ArchivedLog for Postgres {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
         let (timelines, _) = self.timelines(&mut sql).await?;
         let end = sql.end().await.map_err(unavailable)?.0;
-        sql.close().await;
+        self.background_sessions.put(sql);
 
         // A peer that was copied recently lacks the files from before its copy.
         let has_files = || timelines.segments(position..end).iter().all(|(name, _)| self.log_file(name).exists());
@@ -112,7 +112,7 @@ impl ArchivedLog for Postgres {
         let mut sql = self.sql_if_writable().await.map_err(unavailable)?;
         let (timelines, history) = self.timelines(&mut sql).await?;
         let end = positions.end.min(sql.end().await.map_err(unavailable)?.0);
-        sql.close().await;
+        self.background_sessions.put(sql);
 
         let mut frames = Vec::new();
         for (name, bytes) in timelines.segments(positions.start..end).into_iter().chain(history) {

@@ -13,6 +13,7 @@ use tokio::process::Command;
 use tracing::warn;
 
 use crate::database::Postgres;
+use crate::programs::Programs;
 use crate::tls::{CERTIFICATE_FILE, KEY_FILE};
 
 const PROGRAM: &str = "/usr/sbin/pgbouncer";
@@ -99,7 +100,8 @@ pub(crate) async fn disconnect(database: &Postgres, address: SocketAddr, role: &
     }
 
     let mut command = Command::new("bash");
-    command.args(["-c", DISCONNECT, "-", role]).env_clear().env("PATH", "/usr/bin:/bin").kill_on_drop(true);
+    command.args(["-c", DISCONNECT, "-", role]).kill_on_drop(true);
+    command.env_clear().env("PATH", Programs::client_search_path());
     command.env("PGHOST", address.ip().to_string()).env("PGPORT", address.port().to_string());
     command.env("PGDATABASE", "pgbouncer").env("PGCONNECT_TIMEOUT", "10");
     command.env("PGUSER", "flynn").env("PGPASSWORD", database.settings.password.current.expose());

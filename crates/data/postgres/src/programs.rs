@@ -10,6 +10,7 @@ use crate::account::Account;
 
 /// Debian installs each version in a subdirectory of this one.
 const VERSIONS_DIR: &str = "/usr/lib/postgresql";
+const SYSTEM_PATH: &str = "/usr/bin:/bin";
 /// Number of bytes from the end of a program's stderr that an error includes.
 const MAX_STDERR_LEN: usize = 2000;
 
@@ -61,6 +62,14 @@ impl Programs {
         &self.dir
     }
 
+    /// Returns a `PATH` that has the newest clients. Debian's wrapper in `/usr/bin` chooses the same, but takes longer than they do.
+    pub fn client_search_path() -> String {
+        match Self::newest(None) {
+            Ok(newest) => format!("{}:{SYSTEM_PATH}", newest.dir.display()),
+            Err(_) => SYSTEM_PATH.to_owned(),
+        }
+    }
+
     fn newest_in(versions: &Path, account: Option<Account>) -> Result<Self, ProgramError> {
         let dirs = std::fs::read_dir(versions).into_iter().flatten().flatten().map(|entry| entry.path());
         let installed = dirs.filter(|path| path.join("bin/postgres").exists());
@@ -72,7 +81,7 @@ impl Programs {
     /// Builds a command with a fixed environment and no stdin. The process is killed when its handle is dropped.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.dir.join(program));
-        command.env_clear().env("LC_ALL", "C.UTF-8").env("TZ", "UTC").env("PATH", "/usr/bin:/bin");
+        command.env_clear().env("LC_ALL", "C.UTF-8").env("TZ", "UTC").env("PATH", SYSTEM_PATH);
         // The server writes the titles of its processes over its environment. The memory guard needs them in full length.
         command.env("SPACE_FOR_PROCESS_TITLES", "-".repeat(512));
         command.stdin(Stdio::null()).kill_on_drop(true);

@@ -17,6 +17,7 @@ use tokio::process::Command;
 
 use crate::database::Postgres;
 use crate::error::PostgresError;
+use crate::programs::Programs;
 use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
 use crate::sql::{Sql, SqlError};
 use crate::{dump_header, logins, pooler};
@@ -44,7 +45,9 @@ pub(crate) fn query_error(err: sqlx::Error) -> ApiError {
 impl PostgresTenants {
     /// Unlike the peer's own sessions, this one waits for the sync, so a failover cannot lose a tenant.
     async fn connect(&self) -> Result<Sql, ApiError> {
-        self.database.sql_if_writable().await.map_err(unavailable)?.close().await;
+        let writable = self.database.sql_if_writable().await.map_err(unavailable)?;
+        self.database.background_sessions.put(writable);
+
         Sql::connect(&self.database.local_options()).await.map_err(unavailable)
     }
 
@@ -74,7 +77,7 @@ impl PostgresTenants {
         let server = self.database.local_options();
 
         let mut command = Command::new(program);
-        command.env_clear().env("PATH", "/usr/bin:/bin").env("TMPDIR", &self.database.settings.volume);
+        command.env_clear().env("PATH", Programs::client_search_path()).env("TMPDIR", &self.database.settings.volume);
         command.env("PGHOST", server.get_host()).env("PGPORT", server.get_port().to_string());
         command.env("PGUSER", user).env("PGDATABASE", database).env("PGSSLMODE", "disable");
         command

@@ -113,7 +113,8 @@ impl Server {
     /// Returns a script that runs as the server's user, with a clean environment.
     pub(crate) fn bash(&self, script: &str) -> Command {
         let mut command = Command::new("/bin/bash");
-        command.arg("-c").arg(script).env_clear().env("PATH", "/usr/bin:/bin").env("LC_ALL", "C.UTF-8");
+        command.arg("-c").arg(script);
+        command.env_clear().env("PATH", Programs::client_search_path()).env("LC_ALL", "C.UTF-8");
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
         if let Some(Account { uid, gid }) = self.account {
             command.uid(uid).gid(gid);

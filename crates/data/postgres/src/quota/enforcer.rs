@@ -216,7 +216,7 @@ impl Enforcer {
         // An instance for apps has no database of the platform, and does not know the names of the apps.
         let mut server = self.database.sql().await?;
         let has_controller = server.has_database(&name).await?;
-        server.close().await;
+        self.database.admin_sessions.put(server);
         if !has_controller {
             return Ok(BTreeMap::new());
         }

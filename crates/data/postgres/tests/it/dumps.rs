@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use flynn_backup::postgres::{DUMP_SQL, REPLACE_ALL, RESTORE, environment};
+use flynn_postgres::Programs;
 use flynn_test_postgres::Database;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -31,8 +32,6 @@ enum Mode {
 struct App {
     database: Database,
     role: String,
-    /// Bypasses Debian's wrapper of PostgreSQL's programs, which takes longer than they do.
-    search_path: String,
     dir: tempfile::TempDir,
 }
 
@@ -47,9 +46,7 @@ impl App {
         );
         database.connect().await.execute(AssertSqlSafe(setup)).await.unwrap();
 
-        let programs = sqlx::query_scalar("SELECT setting || ':/usr/bin:/bin' FROM pg_config WHERE name = 'BINDIR'");
-        let search_path = programs.fetch_one(&mut database.connect().await).await.unwrap();
-        Self { database, role, search_path, dir: tempfile::tempdir().unwrap() }
+        Self { database, role, dir: tempfile::tempdir().unwrap() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -65,7 +62,7 @@ impl App {
         command.args(["-ec", script]).current_dir(self.dir.path()).kill_on_drop(true);
         command.envs(environment(volume.to_str().unwrap(), jobs)).env("CASES", CASES);
         command.env("PGHOST", server.get_socket().unwrap()).env("PGDATABASE", server.get_database().unwrap());
-        command.env("PGUSER", &self.role).env("PGCLIENTENCODING", "UTF8").env("PATH", &self.search_path);
+        command.env("PGUSER", &self.role).env("PGCLIENTENCODING", "UTF8").env("PATH", Programs::client_search_path());
         command
     }
 
