@@ -18,7 +18,7 @@ sys.path.insert(0, sys.argv[1])
 from cryptography.exceptions import InvalidSignature  # noqa: E402
 from cryptography.hazmat.primitives import hashes, serialization  # noqa: E402
 from cryptography.hazmat.primitives.asymmetric import padding, rsa  # noqa: E402
-from moto.server import DomainDispatcherApplication, create_backend_app  # noqa: E402
+from moto.server import create_backend_app  # noqa: E402
 from werkzeug.serving import make_server  # noqa: E402
 
 KEY = rsa.generate_private_key(65537, 2048)
@@ -115,7 +115,8 @@ def serve(app):
     return server.server_address[1]
 
 
-s3 = DomainDispatcherApplication(create_backend_app)
+# moto's dispatcher would list hundreds of its own folders for each request, only to choose this application.
+s3 = create_backend_app("s3")
 account = {"private_key": PEM.decode(), "private_key_id": "1", "client_email": "blobs@example.com"}
 ports = {"s3": serve(s3), "gcs": serve(Google(s3)), "metadata": serve(metadata)}
 print(json.dumps({**ports, "key": account}), flush=True)

@@ -299,8 +299,9 @@ async fn bad_values_in_any_field_are_refused_by_name() {
                     let mut body = valid.clone();
                     body[field] = value;
                     let response = controller.send(verb.clone(), url, &body).await;
-                    let shown: String = body.to_string().chars().take(300).collect();
-                    faults.extend(fault(&response, expectation, &at, &format!("{method} {path} {shown}")));
+                    if let Some(fault) = fault(&response, expectation, &at, &format!("{method} {path} at {at}")) {
+                        faults.push(format!("{fault}; the body was {:.300}", body.to_string()));
+                    }
                     sent += 1;
                 }
                 let mut body = valid.clone();

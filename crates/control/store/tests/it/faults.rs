@@ -38,15 +38,12 @@ fn assert_retryable(response: &Response) -> String {
 
 /// Waits until an app can be created.
 async fn wait_until_recovered(controller: &Controller, name: &str) {
-    let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
-    loop {
+    let create_app = async || {
         let response = controller.post("/apps", &json!({ "name": name })).await;
-        if response.status == StatusCode::OK {
-            return;
-        }
-        let message = assert_retryable(&response);
-        assert!(Instant::now() < deadline, "it does not recover: {message}");
-    }
+        if response.status == StatusCode::OK { Ok(()) } else { Err(assert_retryable(&response)) }
+    };
+    flynn_test_support::wait::until("the controller recovers", flynn_test_support::timeout::seconds(120), create_app)
+        .await;
 }
 
 /// Asserts that every acknowledged app exists, and that each app has exactly one event.

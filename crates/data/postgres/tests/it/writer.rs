@@ -11,6 +11,8 @@ use crate::rig::wait_timeout;
 
 /// After this timeout the connection is dropped, and the commit's outcome is unknown.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A server that refuses writes still accepts logins, which are expensive.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Writer {
     acknowledged: Arc<Mutex<Vec<i64>>>,
@@ -52,11 +54,10 @@ impl Writer {
 async fn write(servers: Vec<PgConnectOptions>, acknowledged: Arc<Mutex<Vec<i64>>>) {
     let mut number = 0;
     for options in servers.iter().cycle() {
+        tokio::time::sleep(RECONNECT_DELAY).await;
         let connecting = tokio::time::timeout(COMMIT_TIMEOUT, PgConnection::connect_with(options)).await;
-        let Ok(Ok(mut connection)) = connecting else {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            continue;
-        };
+        let Ok(Ok(mut connection)) = connecting else { continue };
+
         loop {
             number += 1;
             let commit = sqlx::query("INSERT INTO written VALUES ($1)").bind(number).execute(&mut connection);

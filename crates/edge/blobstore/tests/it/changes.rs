@@ -38,8 +38,12 @@ async fn wait_until_moved(database: &Database, backend: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_move_to_the_new_backend_by_themselves_and_are_always_readable() {
     let (database, buckets) = (Database::empty().await, each("changes-of").await);
-    let files: Vec<_> = (0..12)
-        .map(|number| (format!("/f/{number}"), Bytes::from(random([1, 300_000, 9_000_000][number % 3]))))
+    // The large files need several parts in a bucket.
+    let sizes = [1, 300_000, 9_000_000, 1, 300_000, 1].repeat(2);
+    let files: Vec<_> = sizes
+        .into_iter()
+        .enumerate()
+        .map(|(number, size)| (format!("/f/{number}"), Bytes::from(random(size))))
         .collect();
     let files = Arc::new(files);
     let mut old = Blobstore::start_with(database.clone(), with_fast_migration(variables(&[]))).await;

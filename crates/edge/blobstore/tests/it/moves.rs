@@ -71,10 +71,12 @@ async fn use_files(blobstore: Arc<Blobstore>, client: usize, stop: CancellationT
     rounds
 }
 
+/// Reads the files again and again until `stop` is cancelled.
 async fn read_files(blobstore: Arc<Blobstore>, files: Arc<Vec<(String, Bytes)>>, stop: CancellationToken) {
-    while !stop.is_cancelled() {
-        for (path, content) in files.iter() {
-            assert!(blobstore.read(path).await.body == content, "{path}");
+    for (path, content) in files.iter().cycle() {
+        assert!(blobstore.read(path).await.body == content, "{path}");
+        if stop.is_cancelled() {
+            return;
         }
     }
 }
@@ -83,9 +85,10 @@ async fn read_files(blobstore: Arc<Blobstore>, files: Arc<Vec<(String, Bytes)>>,
 async fn files_move_from_backend_to_backend_while_all_is_used() {
     let (database, directory, buckets) =
         (Database::empty().await, tempfile::tempdir().unwrap(), buckets::each("moves").await);
-    let files: Vec<_> = (0..20)
-        .map(|number| (format!("/kept/{number}"), Bytes::from(random([0, 1, 300_000, 9_000_000][number % 4]))))
-        .collect();
+    // Two files need several parts in a bucket, and move at the same time.
+    let sizes = [0, 1, 300_000, 9_000_000, 9_000_000].into_iter().chain([0, 1, 300_000].repeat(5));
+    let files: Vec<_> =
+        sizes.enumerate().map(|(number, size)| (format!("/kept/{number}"), Bytes::from(random(size)))).collect();
     let files = Arc::new(files);
     let mut from = "postgres";
     let first = Blobstore::start_on(database.clone()).await;
