@@ -3,7 +3,8 @@
 
 if [ -f "$HOME/.cargo/env" ]; then . "$HOME/.cargo/env"; fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
-compiler=$PWD/script/lib/rustc
+# Cargo hashes this path into the names of files and symbols. Checkouts can share compiled crates only if it is the same in all.
+compiler=/proc/self/cwd/script/lib/rustc
 . script/lib/dashboard.sh
 
 dev_cargo() (

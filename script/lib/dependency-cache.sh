@@ -1,7 +1,7 @@
 # Keeps the compiled outside libraries in the user's cache, beside the images. script/test sources this file.
 #
-# They are about half of a clean build, and are the same in every clone and work tree. Flynn's own crates are never kept, so
-# a new checkout always compiles and lints them. Cargo still checks each library, and compiles it again if it is out of date.
+# They are about half of a clean build, and are the same in every clone and work tree. Cargo still checks each library, and compiles
+# it again if it is out of date. compile-cache.sh keeps Flynn's own crates.
 
 dependency_cache=${XDG_CACHE_HOME:-$HOME/.cache}/flynn/dependencies.tar.zst
 

@@ -34,7 +34,7 @@ pub(crate) fn unpack(image: &str, name_server: Option<IpAddr>) -> PathBuf {
     let lock = File::create(unpacked.join(format!("{image}.lock"))).unwrap();
     lock.lock().unwrap();
 
-    let recipes = concat!(env!("CARGO_MANIFEST_DIR"), "/../../images");
+    let recipes = flynn_test_support::checkout::images_dir();
     let manifest = Builder::new(Config::new(recipes, &cache)).build(image, &Silent).unwrap().manifest.unwrap();
     let root = unpacked.join(format!("{image}-{:.12}", manifest.id()));
     if root.is_dir() {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-const SIGNING_KEY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../images/keys/debian-13.asc");
+use flynn_test_support::checkout::images_dir;
 
 /// Unpacks packages of Debian 13 into `$1`, with an apt of its own. Of the machine's, only the way to the network is used.
 const INSTALL: &str = r#"
@@ -21,7 +21,7 @@ const INSTALL: &str = r#"
 pub fn path_with_backup_tools() -> String {
     let dir = flynn_test_support::install::ensure_installed("backup-tools-debian-13", |dir| {
         let mut shell = Command::new("sh");
-        shell.args(["-ec", INSTALL, "install"]).arg(dir).arg(SIGNING_KEY);
+        shell.args(["-ec", INSTALL, "install"]).arg(dir).arg(images_dir().join("keys/debian-13.asc"));
         shell
     });
     format!("{}/usr/bin:{}", dir.display(), std::env::var("PATH").unwrap_or_default())

@@ -1,0 +1,15 @@
+//! Finds the checkout's files at run time. A library that used `env!` for this would be compiled again in each checkout, and so
+//! would all tests that use it.
+
+use std::path::PathBuf;
+
+/// Returns the folder of the images' recipes.
+///
+/// # Panics
+///
+/// If the working directory is outside of the checkout. Cargo starts tests in the folder of their package.
+pub fn images_dir() -> PathBuf {
+    let working_dir = std::env::current_dir().expect("the working directory exists");
+    let root = working_dir.ancestors().find(|dir| dir.join("Cargo.lock").exists());
+    root.expect("tests run inside the checkout").join("images")
+}
