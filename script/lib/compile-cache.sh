@@ -26,6 +26,22 @@ with_folders() {
 # The dependency file has an empty rule for each source.
 list_sources() { sed -n '/^#/d; s/\\ / /g; s/:$//p' "$1"; }
 
+# Prints what the dependency file leaves out: a new file of Clippy's settings, and the linker with its libraries.
+describe_unlisted_inputs() { # COMMAND...
+  local dir argument
+  dir=$CARGO_MANIFEST_DIR
+  while [[ $dir == "$PWD"/* ]]; do
+    cat "$dir"/{,.}clippy.toml || true
+    dir=${dir%/*}
+  done
+
+  if [[ " $* " == *" --crate-type lib "* ]]; then return 0; fi
+  for argument in "$@"; do
+    if [[ $argument == native=* ]]; then cksum "${argument#*=}"/*.a || true; fi
+  done
+  cksum "$(command -v cc)" "$(command -v ld.lld)" "$(cc -print-file-name=libc.a)" || true
+}
+
 # Prints a digest of the present inputs. Fails if one of them is missing.
 input_digest() { # DEPENDENCY_FILE COMMAND...
   local dependency_file=$1 name
@@ -34,7 +50,8 @@ input_digest() { # DEPENDENCY_FILE COMMAND...
     {
       printf '%s\n' "$@" | grep -v '^--diagnostic-width='
       list_sources "$dependency_file" | xargs --delimiter='\n' sha256sum || exit
-      if [ ${#crate_files[@]} != 0 ]; then cksum "${crate_files[@]}"; fi
+      if [ ${#crate_files[@]} != 0 ]; then cksum "${crate_files[@]}"; fi || exit
+      describe_unlisted_inputs "$@"
     } | without_folders || exit
 
     # These values end up in the code, so they keep their folders.
@@ -98,10 +115,12 @@ compile_with_cache() { # COMMAND...
   # Cargo also asks the compiler for its version. Incremental builds have a cache of their own.
   if [ -z "$unit" ] || [[ " $* " == *" incremental="* ]]; then exec "$@"; fi
 
+  # Cargo and Clippy name files by their physical paths.
+  cd -P .
   entry=$compile_cache/$unit
   if restore_crate "$@" 2>/dev/null; then return; fi
 
-  scratch=$(mktemp -d)
+  scratch=$(mktemp -d -p "$out_dir")
   trap 'rm -rf "$scratch"' EXIT
   touch "$scratch/start"
   "$@" 2>&1 | tee "$scratch/messages" >&2 || return
