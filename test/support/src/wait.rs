@@ -59,14 +59,10 @@ pub async fn until<O: Observation>(what: &str, limit: Duration, mut check: impl 
             Err(last_seen) => assert!(checked_at < deadline, "waited {limit:?} until {what}{last_seen}"),
         }
 
-        rest_after(checked_at.elapsed()).await;
+        // The checks get a quarter of the time, and leave the rest to the code that they wait for.
+        let rest = checked_at.elapsed() * 3;
+        tokio::time::sleep(rest.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
-}
-
-/// Rests after a check or a request in a loop. The loop gets about a quarter of the time, and leaves the processor to the code
-/// that it observes and to the other tests.
-pub async fn rest_after(work_time: Duration) {
-    tokio::time::sleep((work_time * 3).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flynn_test_postgres::Database;
-use flynn_test_support::wait::rest_after;
 use flynn_types::controller::{App, Deployment, DeploymentEvent, DeploymentStatus, Event, Release};
 use flynn_types::sirenia::ClusterState;
 use http::Method;
@@ -22,8 +21,6 @@ use crate::database_hosts::{BROKEN, Hosts, KIND, Machines};
 const MAX_OUTAGE_SECONDS: u64 = 15;
 /// Longest time for one commit; after it, the connection is given up.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A server that refuses writes still accepts logins, which are expensive.
-const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Writes one row after another, and remembers what was acknowledged and when.
 struct Writer {
@@ -64,22 +61,22 @@ impl Writer {
     }
 }
 
+/// Does not rest between commits, so that one is in flight when the primary changes.
 async fn write(leader: PgConnectOptions, acknowledged: Arc<Mutex<Vec<(i64, Instant)>>>) {
     let mut number = 0;
     loop {
-        tokio::time::sleep(RECONNECT_DELAY).await;
         let connecting = tokio::time::timeout(COMMIT_TIMEOUT, PgConnection::connect_with(&leader)).await;
-        let Ok(Ok(mut connection)) = connecting else { continue };
-
+        let Ok(Ok(mut connection)) = connecting else {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            continue;
+        };
         loop {
-            let sent_at = Instant::now();
             number += 1;
             let commit = sqlx::query("INSERT INTO written VALUES ($1)").bind(number).execute(&mut connection);
             match tokio::time::timeout(COMMIT_TIMEOUT, commit).await {
                 Ok(Ok(_)) => acknowledged.lock().expect("no panic").push((number, Instant::now())),
                 _ => break,
             }
-            rest_after(sent_at.elapsed()).await;
         }
     }
 }

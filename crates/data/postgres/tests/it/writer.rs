@@ -11,8 +11,6 @@ use crate::rig::wait_timeout;
 
 /// After this timeout the connection is dropped, and the commit's outcome is unknown.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A server that refuses writes still accepts logins, which are expensive.
-const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Writer {
     acknowledged: Arc<Mutex<Vec<i64>>>,
@@ -51,13 +49,15 @@ impl Writer {
     }
 }
 
+/// Does not rest between commits or servers, because a deposed primary may accept writes for only a moment.
 async fn write(servers: Vec<PgConnectOptions>, acknowledged: Arc<Mutex<Vec<i64>>>) {
     let mut number = 0;
     for options in servers.iter().cycle() {
-        tokio::time::sleep(RECONNECT_DELAY).await;
         let connecting = tokio::time::timeout(COMMIT_TIMEOUT, PgConnection::connect_with(options)).await;
-        let Ok(Ok(mut connection)) = connecting else { continue };
-
+        let Ok(Ok(mut connection)) = connecting else {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            continue;
+        };
         loop {
             number += 1;
             let commit = sqlx::query("INSERT INTO written VALUES ($1)").bind(number).execute(&mut connection);
