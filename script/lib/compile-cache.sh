@@ -116,7 +116,7 @@ compile_with_cache() { # COMMAND...
   if [ -z "$unit" ] || [[ " $* " == *" incremental="* ]]; then exec "$@"; fi
 
   # Cargo and Clippy name files by their physical paths.
-  cd -P .
+  cd -P . || return
   entry=$compile_cache/$unit
   if restore_crate "$@" 2>/dev/null; then return; fi
 
