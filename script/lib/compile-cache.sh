@@ -103,7 +103,12 @@ read_arguments() { # COMMAND...
       '-C extra-filename='*) unit=$name${argument#*=} ;;
       '-L dependency='*) file=${argument#*=} && profile_dir=${file%/deps} ;;
       # A crate's metadata has a hash of all its code, and of all crates below it.
-      '--extern '*=*) file=${argument#*=} && crate_files+=("${file/%.rlib/.rmeta}") ;;
+      # A library that is also built for C, as boringtun is, has its metadata only inside the archive.
+      '--extern '*=*)
+        file=${argument#*=}
+        if [ -e "${file/%.rlib/.rmeta}" ]; then file=${file/%.rlib/.rmeta}; fi
+        crate_files+=("$file")
+        ;;
     esac
     previous=$argument
   done
