@@ -146,20 +146,27 @@ pub async fn serve(
 
 /// Waits until the database takes writes and the controller has brought it up to date.
 async fn wait_until_migrated(pool: &PgPool) -> Result<(), sqlx::Error> {
-    drop(flynn_database::wait_writable(pool).await?);
-    let table_exists = "SELECT to_regclass('schema_migrations') IS NOT NULL";
-    let migrated = "SELECT EXISTS (SELECT FROM schema_migrations WHERE id = $1)";
     let mut logged = false;
     loop {
-        let has_table = sqlx::query_scalar(table_exists).fetch_one(pool).await?;
-        if has_table && sqlx::query_scalar(migrated).bind(REQUIRED_MIGRATION).fetch_one(pool).await? {
-            return Ok(());
+        drop(flynn_database::wait_writable(pool).await?);
+        match is_migrated(pool).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            // The database may stop at any moment, as in its own deployment.
+            Err(err) => info!(%err, "cannot read the version of the schema"),
         }
         if !std::mem::replace(&mut logged, true) {
             info!(migration = REQUIRED_MIGRATION, "waiting for the controller to migrate the database");
         }
         tokio::time::sleep(SCHEMA_POLL_INTERVAL).await;
     }
+}
+
+async fn is_migrated(pool: &PgPool) -> Result<bool, sqlx::Error> {
+    let table_exists = "SELECT to_regclass('schema_migrations') IS NOT NULL";
+    let migrated = "SELECT EXISTS (SELECT FROM schema_migrations WHERE id = $1)";
+    let has_table = sqlx::query_scalar(table_exists).fetch_one(pool).await?;
+    Ok(has_table && sqlx::query_scalar(migrated).bind(REQUIRED_MIGRATION).fetch_one(pool).await?)
 }
 
 struct Status {
