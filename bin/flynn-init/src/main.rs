@@ -28,6 +28,9 @@ fn main() -> ExitCode {
         [] => init::run(),
         [mode, run_dir] if mode == "monitor" => monitor::run(run_dir.as_ref()),
         [mode] if mode == "exec" => finish(mode, init::exec::serve()),
+        [mode, seconds, program, args @ ..] if mode == "check" => {
+            finish(program, init::health_command::check(seconds, program, args))
+        }
         [mode, millis, files @ ..] if mode == "pause" => finish(mode, pause::run(millis, files)),
         [mode, path] if mode == "pack" => finish(path, tools::pack(path.as_ref())),
         [mode, path, name] if mode == "unpack" => finish(path, tools::unpack(path.as_ref(), name)),

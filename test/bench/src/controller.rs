@@ -21,7 +21,7 @@ use crate::fixture::runtime;
 use crate::router::load;
 use crate::table::{Series, Table};
 
-const KEY: &str = "bench-key";
+pub(crate) const KEY: &str = "bench-key";
 /// Seconds of each run of wrk.
 const SECONDS: u32 = 4;
 /// Clients that follow events.

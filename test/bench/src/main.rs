@@ -34,6 +34,7 @@ mod page;
 mod people;
 mod platform;
 mod poll;
+mod projects;
 mod push;
 mod ratio;
 mod recovery;
@@ -107,6 +108,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("logs", logs::measure),
     ("client", client::measure),
     ("people", people::measure),
+    ("projects", projects::measure),
     ("dashboard", dashboard::measure),
     ("router-memory", router::idle_websockets),
     ("router-http", router::http),

@@ -55,7 +55,7 @@ pub struct Block {
 /// # Panics
 /// When the repository cannot be read.
 pub fn documented_commands(program: &str) -> Vec<DocumentedCommand> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is two folders deep");
+    let root = &flynn_test_support::checkout::path("");
     let mut files = vec![root.join("README.md")];
     for dir in ["docs", "bin", "crates"] {
         collect(&root.join(dir), &mut files);

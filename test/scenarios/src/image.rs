@@ -10,7 +10,7 @@ use flynn_types::image::Artifact;
 pub(crate) fn config() -> Config {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set");
-    Config::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../images"), cache.join("flynn"))
+    Config::new(flynn_test_support::checkout::path("images"), cache.join("flynn"))
 }
 
 fn builder() -> Builder {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{CHANGE_TIMEOUT, Node, Platform, SETTLE_TIMEOUT, release_cache, wait_until_networked};
 
-const RELEASE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../script/release");
+const RELEASE_SCRIPT: &str = "script/release";
 /// Each server's link to its cluster's repository. Releases name this path, so that they fit every cluster.
 const REPOSITORY: &str = "/srv/repository";
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(420);
@@ -87,7 +87,7 @@ impl Servers {
     }
 
     fn release_from(&self, target: &Path, version: &str, catalogue: Option<&Path>) -> anyhow::Result<()> {
-        let mut command = Command::new(RELEASE_SCRIPT);
+        let mut command = Command::new(flynn_test_support::checkout::path(RELEASE_SCRIPT));
         // Benchmarks are optimised, and measure the release that people make.
         if cfg!(debug_assertions) {
             command.args(["--debug", "--small"]);

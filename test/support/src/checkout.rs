@@ -4,12 +4,17 @@
 use std::path::PathBuf;
 
 /// Returns the folder of the images' recipes.
+pub fn images_dir() -> PathBuf {
+    path("images")
+}
+
+/// Returns the absolute form of a path that starts at the top of the checkout.
 ///
 /// # Panics
 ///
 /// If the working directory is outside of the checkout. Cargo starts tests in the folder of their package.
-pub fn images_dir() -> PathBuf {
+pub fn path(relative: &str) -> PathBuf {
     let working_dir = std::env::current_dir().expect("the working directory exists");
     let root = working_dir.ancestors().find(|dir| dir.join("Cargo.lock").exists());
-    root.expect("tests run inside the checkout").join("images")
+    root.expect("tests run inside the checkout").join(relative)
 }

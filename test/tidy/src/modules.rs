@@ -12,7 +12,7 @@ const LAYERS: [&[&str]; 9] = [
     &["endpoints"],
     &["builds", "dns-zones", "instances", "monitoring", "notifications"],
     &["backups", "people"],
-    &["moves"],
+    &["moves", "projects"],
     &["controller"],
     &["scheduler", "worker"],
 ];

@@ -1,6 +1,7 @@
 //! This host's registrations in discoverd, and the registry as a source for DNS.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use flynn_discoverd::RegistryHandle;
@@ -12,10 +13,11 @@ use flynn_types::discoverd::Instance;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::projects::ShortNames;
 use super::settings::Settings;
 
 /// Adapts the registry to the DNS server.
-pub(super) struct RegistryDirectory(pub(super) RegistryHandle);
+pub(super) struct RegistryDirectory(pub(super) RegistryHandle, pub(super) ShortNames);
 
 impl Directory for RegistryDirectory {
     fn service(&self, name: &str) -> Option<ServiceView> {
@@ -24,6 +26,10 @@ impl Directory for RegistryDirectory {
             self.0.instances(name).iter().map(|instance| DnsInstance::from(instance.as_ref())).collect();
         let leader = self.0.leader(name).map(|leader| Arc::new(DnsInstance::from(leader.as_ref())));
         Some(ServiceView { instances, leader })
+    }
+
+    fn private_name(&self, client: IpAddr, name: &str) -> Option<Vec<IpAddr>> {
+        self.1.resolve(client, name)
     }
 
     fn is_complete(&self) -> bool {

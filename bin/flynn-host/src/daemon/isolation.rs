@@ -106,16 +106,22 @@ impl Enforcer {
         let followed = self.policy().unwrap_or_default();
         let engine::Directory { instances, authority, .. } = self.database_directory();
         self.save_authority(&authority);
-        self.follow(followed.open_services().chain([SERVICE, DATABASES]).chain(instances.keys().map(String::as_str)));
+        self.follow(
+            followed
+                .open_services()
+                .chain([SERVICE, DATABASES, flynn_types::project::SERVICE])
+                .chain(instances.keys().map(String::as_str)),
+        );
         let lease = network.and_then(|network| network.lease().borrow().clone());
         // Until then, the rules of the previous daemon are the best that there are.
         let Some(lease) = lease.filter(|_| self.registry.has_synced()) else { return Ok(()) };
         // Read it again: `follow` has discarded the event of any change since the first read.
-        let policy = self.policy().context("read the network policy")?;
+        let mut policy = self.policy().context("read the network policy")?;
         if !policy.isolated {
             self.registration = None;
             return Ok(self.isolation.apply(&lease, None).await?);
         }
+        super::projects::add_links(&self.registry, &mut policy);
         let rules = self.exchange_directories(&policy).await;
         Ok(self.isolation.apply(&lease, Some(&rules)).await?)
     }

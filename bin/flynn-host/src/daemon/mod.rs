@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod options;
 mod peers;
+mod projects;
 mod releases;
 mod removal;
 mod replace;

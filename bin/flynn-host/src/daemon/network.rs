@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use super::discovery::{Registrations, RegistryDirectory};
 use super::leases::DiscoverdLeases;
 use super::options::DISCOVERD_PORT;
+use super::projects::ShortNames;
 use super::saved_lease::lease_file;
 use super::settings::Settings;
 use super::sockets;
@@ -85,7 +86,8 @@ impl NetworkStarter {
             upstreams: resolv_conf::upstreams(&own),
             ..DnsConfig::default()
         };
-        let dns = DnsServer::start(config, Arc::new(RegistryDirectory(self.discoverd.registry())))?;
+        let short_names = ShortNames::new(self.discoverd.registry(), &self.host);
+        let dns = DnsServer::start(config, Arc::new(RegistryDirectory(self.discoverd.registry(), short_names)))?;
         if self.settings.listen_ip.is_some() {
             let listener = sockets::listen((gateway, DISCOVERD_PORT).into())?;
             self.discoverd.listen(tokio::net::TcpListener::from_std(listener)?);

@@ -3,10 +3,13 @@
 use std::io;
 use std::path::Path;
 
+use flynn_job_options::JobOptions;
+use flynn_types::init::InitConfig;
+
 const PATH: &str = "/etc/hosts";
 
 /// Writes the container's host name, unless the job mounts its own file there.
-pub(super) fn write(hostname: &str) -> io::Result<()> {
+pub(super) fn write(config: &InitConfig, options: &JobOptions) -> io::Result<()> {
     if is_mount_point(&std::fs::read_to_string("/proc/self/mountinfo")?, PATH) {
         return Ok(());
     }
@@ -18,7 +21,15 @@ pub(super) fn write(hostname: &str) -> io::Result<()> {
         Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
         _ => {}
     }
-    std::fs::write(PATH, format!("127.0.0.1 localhost {hostname}\n"))
+
+    let InitConfig { hostname, external_ip, .. } = config;
+    let mut lines = if options.like_docker {
+        format!("127.0.0.1 localhost\n{external_ip} {hostname}\n")
+    } else {
+        format!("127.0.0.1 localhost {hostname}\n")
+    };
+    lines.extend(options.extra_hosts.iter().map(|(name, address)| format!("{address} {name}\n")));
+    std::fs::write(PATH, lines)
 }
 
 /// Looks a path up in proc_pid_mountinfo(5).

@@ -11,8 +11,11 @@
 
 mod command;
 pub(crate) mod exec;
+pub(crate) mod health_command;
 mod hosts;
 mod job;
+mod new_volume;
+mod options;
 mod orphans;
 
 use std::io;
@@ -21,6 +24,7 @@ use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use flynn_job_options::JobOptions;
 use flynn_types::init::{
     CONFIG_PATH, CONTROL_FD, EXIT_INTERNAL, FAIL_IF_STOPPED, FromInit, InitConfig, InitState, ToInit,
 };
@@ -65,6 +69,7 @@ pub(crate) fn run() -> ExitCode {
 
 struct Init {
     config: InitConfig,
+    options: JobOptions,
     /// The connection to the monitor.
     control: Peer,
     signals: SignalFd,
@@ -121,6 +126,7 @@ impl Init {
         let signals = sys::signals()?;
         let mut init = Self {
             config: InitConfig::default(),
+            options: JobOptions::default(),
             control: Peer::new(control),
             signals,
             streams: None,
@@ -147,8 +153,9 @@ impl Init {
         log::set_level(&self.config.log_level);
         job::adopt_orphans();
         services::check(&self.config)?;
+        self.options = options::apply(&mut self.config)?;
         if !self.config.host_network
-            && let Err(err) = hosts::write(&self.config.hostname)
+            && let Err(err) = hosts::write(&self.config, &self.options)
         {
             log::write(Level::Warn, format_args!("/etc/hosts cannot be written: {err}"));
         }
@@ -302,11 +309,10 @@ impl Init {
                 self.job = Phase::Running(job);
                 self.report(&FromInit::State(InitState::Running));
                 if self.deregister_deadline.is_none() {
-                    self.services =
-                        services::start(&self.config).map_err(|err| err.to_string()).unwrap_or_else(|err| {
-                            log::write(Level::Error, format_args!("the job's services cannot be registered: {err}"));
-                            None
-                        });
+                    self.services = self.start_services().unwrap_or_else(|err| {
+                        log::write(Level::Error, format_args!("the job's services cannot be registered: {err}"));
+                        None
+                    });
                 }
                 Ok(())
             }
@@ -315,6 +321,11 @@ impl Init {
                 Err(error)
             }
         }
+    }
+
+    fn start_services(&self) -> io::Result<Option<Services>> {
+        let health = self.options.health.clone().map(|health| health_command::watch(&self.config, health));
+        services::start(&self.config, health.transpose()?)
     }
 
     /// Records the stop request. A job that has not started yet exits without running.
@@ -345,7 +356,7 @@ impl Init {
                         if matches!(self.stop, Stop::Requested) {
                             self.stop = Stop::Terminating(Orphans::new(job.pid));
                         }
-                        job.signal(SIGTERM).err().map(|err| format!("stop: {err}"))
+                        job.signal(self.options.stop_signal.unwrap_or(SIGTERM)).err().map(|err| format!("stop: {err}"))
                     }
                     Phase::Initial | Phase::Exiting(_) => None,
                 };

@@ -105,8 +105,8 @@ fn with_service(config: &InitConfig) -> impl Iterator<Item = (&Port, &flynn_type
     config.ports.iter().filter_map(|port| Some((port, port.service.as_ref()?)))
 }
 
-/// Starts the thread, if the job has services.
-pub(crate) fn start(config: &InitConfig) -> io::Result<Option<Services>> {
+/// Starts the thread, if the job has services. `health` has the result of the job's health command.
+pub(crate) fn start(config: &InitConfig, health: Option<watch::Receiver<bool>>) -> io::Result<Option<Services>> {
     if with_service(config).next().is_none() {
         return Ok(None);
     }
@@ -120,13 +120,18 @@ pub(crate) fn start(config: &InitConfig) -> io::Result<Option<Services>> {
     let services = Services { deregister, shared: Arc::clone(&shared) };
     let config = config.clone();
     std::thread::Builder::new().name("services".into()).stack_size(STACK_SIZE).spawn(move || {
-        tokio::task::LocalSet::new().block_on(&runtime, run(&config, &deregistering, &shared));
+        tokio::task::LocalSet::new().block_on(&runtime, run(&config, health, &deregistering, &shared));
         shared.set(&shared.deregistered);
     })?;
     Ok(Some(services))
 }
 
-async fn run(config: &InitConfig, deregistering: &watch::Receiver<bool>, shared: &Arc<Shared>) {
+async fn run(
+    config: &InitConfig,
+    health: Option<watch::Receiver<bool>>,
+    deregistering: &watch::Receiver<bool>,
+    shared: &Arc<Shared>,
+) {
     let endpoints = match discoverd::endpoints(&config.discoverd) {
         Ok(endpoints) => endpoints,
         Err(err) => return log::write(Level::Error, err),
@@ -134,7 +139,10 @@ async fn run(config: &InitConfig, deregistering: &watch::Receiver<bool>, shared:
     let discoverd = Rc::new(Discoverd::new(endpoints));
     let mut tasks = Vec::new();
     for (port, service) in with_service(config) {
-        let (up, is_up) = watch::channel(service.check.is_none());
+        let (up, mut is_up) = watch::channel(service.check.is_none());
+        if let Some(health) = &health {
+            is_up = both(is_up, health.clone());
+        }
         let instance = Instance::new(config, port, service, Rc::clone(&discoverd));
         tasks.push(tokio::task::spawn_local(instance.run(is_up, deregistering.clone())));
         if let Some(check) = &service.check {
@@ -158,6 +166,26 @@ async fn run(config: &InitConfig, deregistering: &watch::Receiver<bool>, shared:
             log::write(Level::Error, format_args!("a service's task failed: {err}"));
         }
     }
+}
+
+/// Returns a channel that is true while both of these are. Its task ends with the thread.
+fn both(mut port: watch::Receiver<bool>, mut command: watch::Receiver<bool>) -> watch::Receiver<bool> {
+    let (sender, receiver) = watch::channel(false);
+    tokio::task::spawn_local(async move {
+        loop {
+            let is_port_up = *port.borrow_and_update();
+            let is_healthy = *command.borrow_and_update();
+            sender.send_replace(is_port_up && is_healthy);
+
+            // A port without a check has no sender.
+            tokio::select! {
+                Ok(()) = port.changed() => {}
+                Ok(()) = command.changed() => {}
+                else => return,
+            }
+        }
+    });
+    receiver
 }
 
 /// Where a port is registered and checked.

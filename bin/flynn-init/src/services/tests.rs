@@ -31,7 +31,7 @@ fn mistakes_are_found_before_the_job_starts() {
 
 #[test]
 fn a_job_without_services_has_no_thread() {
-    assert!(start(&InitConfig::default()).unwrap().is_none());
+    assert!(start(&InitConfig::default(), None).unwrap().is_none());
 }
 
 #[test]

@@ -57,8 +57,8 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster network open
        flynn cluster backup [-q] [--file <file>] [--recipient <keys>] [--no-volumes]
        flynn cluster restore [-y] [-q] [--file <file>] [--identity <file>] [--app <app>]
-         [--as <name>]
-       flynn cluster restore --backup=<id> [-y] [--app <app>] [--as <name>]
+         [--as <name>] [--project <name>]
+       flynn cluster restore --backup=<id> [-y] [--app <app>] [--as <name>] [--project <name>]
        flynn cluster restore --check [--file <file>] [--identity <file>]
        flynn cluster scale-out
        flynn cluster upgrade-database [-y] [--check] [--rollback]
@@ -117,6 +117,7 @@ Options:
   --no-volumes             leave the volumes of apps out
   --backup=<id>            one that `flynn backup` lists, or `latest` for the last good one
   --app=<app>              restore only this app, and leave the others alone
+  --project=<name>         restore only the apps of this project, together
   --as=<name>              restore that app as a copy with this name
   --check                  change nothing
   -q, --quiet              without progress

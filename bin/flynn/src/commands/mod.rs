@@ -1,5 +1,6 @@
 //! The table of commands. Each has a file with its help text and implementation.
 
+mod apply;
 mod apps;
 mod backup;
 mod build;
@@ -34,6 +35,7 @@ mod open;
 mod operation;
 mod people;
 mod port_forward;
+mod project;
 mod provider;
 mod ps;
 mod release;
@@ -45,6 +47,7 @@ mod restart;
 mod route;
 mod run;
 mod scale;
+mod template;
 mod top;
 mod undelete;
 mod update;
@@ -131,6 +134,10 @@ pub(crate) const ALL: &[Command] = &[
     command!("remote", remote),
     command!("deploy", deploy),
     command!("repository", repository),
+    command!("plan", apply::PLAN_HELP, apply::plan, Order::Anywhere, true),
+    command!("apply", apply),
+    command!("project", project),
+    command!("template", template),
     command!("release", release),
     command!("deployment", deployment),
     command!("build", build),

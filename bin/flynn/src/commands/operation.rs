@@ -121,7 +121,7 @@ pub(super) fn check_succeeded(operation: &Operation) -> Result<(), Failure> {
 }
 
 /// A step stays failed if it could not be undone, or if the operation had become irreversible.
-fn is_undone(operation: &Operation) -> bool {
+pub(super) fn is_undone(operation: &Operation) -> bool {
     operation.steps.iter().all(|step| step.state != StepState::Failed)
 }
 

@@ -36,10 +36,12 @@ impl Arguments {
         option.or_else(|| self.words.iter().find(|(word, _)| word == name).map(|(_, value)| value.as_str()))
     }
 
-    /// All values of a repeated `<name>`.
+    /// All values of a repeated `<name>` or `--name`.
     pub(crate) fn values(&self, name: &str) -> Vec<&str> {
         self.check(name);
-        self.words.iter().filter(|(word, _)| word == name).map(|(_, value)| value.as_str()).collect()
+        let options =
+            self.options.iter().filter(|(option, _)| option == name).filter_map(|(_, value)| value.as_deref());
+        self.words.iter().filter(|(word, _)| word == name).map(|(_, value)| value.as_str()).chain(options).collect()
     }
 
     /// Returns the literal words in order. They identify the subcommand.

@@ -181,7 +181,8 @@ impl Usage {
             }
         }
         for (at, (option, _)) in options.iter().enumerate() {
-            if options[..at].iter().any(|(earlier, _)| earlier == option) {
+            let is_repeatable = self.lines.iter().any(|line| line.repeatable.contains(option));
+            if !is_repeatable && options[..at].iter().any(|(earlier, _)| earlier == option) {
                 let name = self.options[*option].name();
                 return Err(ParseError::Option(format!("{name} is given more than once")));
             }

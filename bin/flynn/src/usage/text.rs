@@ -10,6 +10,8 @@ pub(super) struct Line {
     pub(super) options: Vec<usize>,
     /// Indexes of the mandatory options.
     pub(super) required: Vec<usize>,
+    /// The options that may be given several times.
+    pub(super) repeatable: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,11 +72,13 @@ pub(super) fn line(text: &str, options: &[OptionSpec]) -> Line {
     let spaced = text.replace('[', " [ ").replace(']', " ] ").replace("...", " ... ");
     let mut line = Line::default();
     let mut depth = 0;
+    let mut last_option = None;
     let mut tokens = spaced.split_whitespace();
     while let Some(token) = tokens.next() {
         match token {
             "[" => depth += 1,
             "]" => depth -= 1,
+            "..." if last_option.is_some() => line.repeatable.extend(last_option),
             "..." => line.words.last_mut().expect("something to repeat").repeated = true,
             "--" => line.words.push(Word { name: token.to_owned(), optional: depth > 0, repeated: false }),
             option if option.starts_with('-') => {
@@ -88,11 +92,15 @@ pub(super) fn line(text: &str, options: &[OptionSpec]) -> Line {
                     tokens.next();
                 }
                 line.options.push(at);
+                last_option = Some(at);
                 if depth == 0 {
                     line.required.push(at);
                 }
             }
-            word => line.words.push(Word { name: word.to_owned(), optional: depth > 0, repeated: false }),
+            word => {
+                line.words.push(Word { name: word.to_owned(), optional: depth > 0, repeated: false });
+                last_option = None;
+            }
         }
     }
     line

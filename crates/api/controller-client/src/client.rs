@@ -36,6 +36,11 @@ impl Client {
         Self { http }
     }
 
+    /// The connection with its credentials, for endpoints whose objects are not in `flynn-types`, such as those of projects.
+    pub fn http(&self) -> &flynn_http_client::Client {
+        &self.http
+    }
+
     /// Sends the term of the leading scheduler with every request.
     #[must_use]
     pub fn with_term(mut self, term: u64) -> Self {

@@ -52,6 +52,20 @@ pub struct Settings {
     /// `SHELL`, for images that build on this one.
     #[serde(deserialize_with = "null_as_default")]
     pub shell: Vec<String>,
+    /// `STOPSIGNAL`, by name or number.
+    #[serde(deserialize_with = "null_as_default")]
+    pub stop_signal: String,
+    #[serde(deserialize_with = "null_as_default")]
+    pub healthcheck: Healthcheck,
+}
+
+/// `HEALTHCHECK`
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Healthcheck {
+    /// Begins with `CMD`, `CMD-SHELL` or `NONE`.
+    #[serde(deserialize_with = "null_as_default")]
+    pub test: Vec<String>,
 }
 
 fn null_as_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {

@@ -59,6 +59,7 @@ pub struct ControllerMeta {
 pub fn is_platform_service(name: &str) -> bool {
     PLATFORM_SERVICES.contains(&name)
         || name == crate::engine::DATABASES
+        || name == crate::project::SERVICE
         || crate::engine::InstanceName::parse(name).is_some()
 }
 

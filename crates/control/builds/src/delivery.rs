@@ -17,7 +17,7 @@ use flynn_store::repository::Connection;
 use flynn_store::{Result, invalid};
 use flynn_types::error::ApiError;
 use flynn_types::source::{RepositorySettings, Source, SourceKind};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tracing::warn;
 use uuid::Uuid;
@@ -63,12 +63,7 @@ async fn accept(api: ApiState, id: String, request: Request) -> Result<Response>
     }
 
     let (head, body) = request.into_parts();
-    let reading = async {
-        let permit = PAYLOADS.acquire().await;
-        let body = axum::body::to_bytes(body, MAX_PAYLOAD_BYTES).await;
-        Ok((permit, body.map_err(|_| invalid("", "the payload is cut off, or over 25 MB"))?))
-    };
-    let (_permit, body) = within(UPLOAD_TIMEOUT, reading).await?;
+    let (_permit, body) = read_payload(body).await?;
     let request = WebhookRequest { connection_id, head, body };
 
     let response = attempt(&api, &request).await;
@@ -77,6 +72,16 @@ async fn accept(api: ApiState, id: String, request: Request) -> Result<Response>
         return Ok((StatusCode::ACCEPTED, text).into_response());
     }
     Ok(response)
+}
+
+/// Reads the body of a webhook's request. Keep the permit for as long as the payload.
+pub async fn read_payload(body: Body) -> Result<(Option<SemaphorePermit<'static>>, Bytes)> {
+    let reading = async {
+        let permit = PAYLOADS.acquire().await.ok();
+        let body = axum::body::to_bytes(body, MAX_PAYLOAD_BYTES).await;
+        Ok((permit, body.map_err(|_| invalid("", "the payload is cut off, or over 25 MB"))?))
+    };
+    within(UPLOAD_TIMEOUT, reading).await
 }
 
 /// Returns `false` if too many requests are waiting already.

@@ -8,7 +8,7 @@ use flynn_types::error::ApiError;
 /// OpenSSH reads such a key from a plain PKCS #8 file, and all four providers accept it.
 const ALGORITHM: &str = "ecdsa-sha2-nistp256";
 
-pub(crate) fn generate(comment: &str) -> Result<DeployKey> {
+pub fn generate(comment: &str) -> Result<DeployKey> {
     let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
     let pair = pair.map_err(|err| ApiError::internal(format!("cannot make a deploy key: {err}")))?;
 

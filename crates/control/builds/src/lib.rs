@@ -10,10 +10,11 @@
 
 mod api;
 mod delivery;
-mod deploy_key;
+pub mod deploy_key;
 mod queue;
-mod source;
-mod webhook;
+pub mod source;
+pub mod webhook;
 
 pub use api::endpoints;
+pub use delivery::read_payload;
 pub use queue::tasks;

@@ -4,7 +4,7 @@ use flynn_store::{Result, invalid};
 use flynn_types::source::{EXAMPLES, Source, SourceKind};
 use url::Url;
 
-pub(crate) fn check(source: &Source) -> Result<()> {
+pub fn check(source: &Source) -> Result<()> {
     let location = source.location.as_str();
     match source.kind {
         SourceKind::Git => check_git(location, &source.branch),
@@ -18,7 +18,7 @@ pub(crate) fn check(source: &Source) -> Result<()> {
     }
 }
 
-pub(crate) fn check_git(address: &str, branch: &str) -> Result<()> {
+pub fn check_git(address: &str, branch: &str) -> Result<()> {
     if branch.starts_with('-') || branch.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c)) {
         return Err(invalid("", format!("{branch:?} is not the name of a branch")));
     }

@@ -18,7 +18,7 @@ const PROVIDERS: [(&str, &str, &str); 4] = [
 ];
 
 /// The meaning of an authentic request.
-pub(crate) enum Delivery {
+pub enum Delivery {
     Push { author: String },
     Ignored(&'static str),
 }
@@ -39,7 +39,7 @@ struct Sender {
     login: Option<String>,
 }
 
-pub(crate) fn read(headers: &HeaderMap, body: &[u8], secret: &str, branch: &str) -> Result<Delivery> {
+pub fn read(headers: &HeaderMap, body: &[u8], secret: &str, branch: &str) -> Result<Delivery> {
     // GitHub's default is a form, which has the JSON in one field.
     let field =
         url::form_urlencoded::parse(body).find(|(name, _)| name == "payload").filter(|_| !body.starts_with(b"{"));

@@ -18,6 +18,7 @@ pub(crate) fn of_mode(api: &ApiState) -> Vec<Task> {
             tasks.extend(flynn_notifications::tasks(api, discovery));
             tasks.extend(flynn_instances::tasks(api));
             tasks.extend(flynn_backups::tasks(api));
+            tasks.extend(flynn_projects::tasks(api));
             tasks
         }
     }

@@ -27,7 +27,21 @@ use crate::validation::{STRATEGIES, one_of};
 const MAX_NAME_ATTEMPTS: u32 = 50;
 
 /// Creates an app with its default route. An empty name is generated, and an empty `team` is chosen for the caller.
-pub async fn create(api: &ApiState, caller: &Caller, mut app: App, team: String) -> Result<App> {
+pub async fn create(api: &ApiState, caller: &Caller, app: App, team: String) -> Result<App> {
+    let (change, created) = begin_creation(api, caller, app, team).await?;
+    change.commit().await?;
+
+    // The app exists by now, so a missing route must not fail the request.
+    if routes::default_domain(api, &created).is_some()
+        && let Err(err) = routes::create_default(api, &created).await
+    {
+        warn!(%err, app = created.name, "cannot create the app's default route: add it with flynn route add");
+    }
+    Ok(created)
+}
+
+/// Returns the transaction that creates an app without a route, and that app.
+pub async fn begin_creation(api: &ApiState, caller: &Caller, mut app: App, team: String) -> Result<(Change, App)> {
     if !app.name.is_empty() {
         check_app_name(&app.name).map_err(|err: InvalidAppName| invalid("name", err.to_string()))?;
     }
@@ -60,15 +74,7 @@ pub async fn create(api: &ApiState, caller: &Caller, mut app: App, team: String)
     limits.finish(change.sql()).await?;
     caller.require(change.sql(), Action::Read, &created.id).await?;
     change.emit(event(&created).op(Op::Create));
-    change.commit().await?;
-
-    // The app exists by now, so a missing route must not fail the request.
-    if routes::default_domain(api, &created).is_some()
-        && let Err(err) = routes::create_default(api, &created).await
-    {
-        warn!(%err, app = created.name, "cannot create the app's default route: add it with flynn route add");
-    }
-    Ok(created)
+    Ok((change, created))
 }
 
 /// Whether a renamed app, or an app of another team, has the services of a new app's name.
@@ -97,7 +103,7 @@ fn explain_insert_error(err: Error, app: &App) -> Error {
 }
 
 /// Without a name, takes the caller's only team, or the default team. Earlier clients never send one.
-async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut team: String) -> Result<String> {
+pub async fn team_for_new_app(sql: &mut sqlx::PgConnection, caller: &Caller, mut team: String) -> Result<String> {
     if team.is_empty() {
         let mut own = store::team::names(sql).await?;
         let best_role = own.iter().filter_map(|name| caller.role_in_team(name)).max();

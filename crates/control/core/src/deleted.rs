@@ -62,6 +62,7 @@ pub fn announce(api: &ApiState) {
     api.wakeups.services.wake();
     api.wakeups.schedules.wake();
     api.wakeups.instances.wake();
+    api.wakeups.projects.wake();
 }
 
 async fn lock(sql: &mut PgConnection, id: &str) -> Result<Deleted> {

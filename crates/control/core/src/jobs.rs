@@ -2,6 +2,9 @@
 
 mod configured_volumes;
 mod container;
+mod log;
+
+pub use log::log_end;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -16,6 +16,7 @@ use crate::{network, routes};
 /// The caller holds the lock of the app and that of all routes.
 pub async fn outside_of(api: &ApiState, sql: &mut PgConnection, own: &OwnedApp, team: &str) -> Result<Vec<String>> {
     let mut search = Search { api, sql, own, team, lines: Vec::new() };
+    search.add_project().await?;
     search.add_databases().await?;
     search.add_links().await?;
     search.add_routes().await?;
@@ -34,6 +35,14 @@ struct Search<'a> {
 impl Search<'_> {
     fn is_outside(&self, other: &OwnedApp) -> bool {
         other.id != self.own.id && other.team != self.team
+    }
+
+    async fn add_project(&mut self) -> Result<()> {
+        if let Some(name) = store::project::name_of(self.sql, self.own.id).await?.filter(|_| self.own.team != self.team)
+        {
+            self.lines.push(format!("the project {name}: flynn project delete {name} --keep-apps"));
+        }
+        Ok(())
     }
 
     async fn add_databases(&mut self) -> Result<()> {

@@ -53,6 +53,10 @@ pub struct Wakeups {
     pub instances: Wakeup,
     /// Claiming long operations.
     pub operations: Wakeup,
+    /// Publishing the members of projects.
+    pub projects: Wakeup,
+    /// Applying the pushes to the branches that projects follow.
+    pub project_pushes: Wakeup,
 }
 
 impl std::ops::Deref for ApiState {

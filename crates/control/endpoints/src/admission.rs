@@ -25,7 +25,7 @@ use crate::{fallback, go_client, request_log};
 /// Headers that identify the caller to other components. Values from clients are never trusted.
 const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
 
-/// For requests that depend on hosts, providers or image stores.
+/// For requests that depend on hosts, providers, git servers or image stores.
 const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 /// For requests that copy a whole database.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -154,9 +154,11 @@ fn timeout_for(api: &ApiState, method: &Method, path: &str) -> Duration {
     {
         return COPY_TIMEOUT;
     }
-    let waits_for_others = ["/jobs", "/artifacts"].iter().any(|end| path.ends_with(end));
+    let waits_for_others = ["/jobs", "/artifacts", "/projects", "/project-plans"].iter().any(|end| path.ends_with(end));
     let deletes = *method == Method::DELETE && (path.contains("/resources/") || path.contains("/jobs/"));
-    if (waits_for_others && *method == Method::POST) || deletes {
+    let transfers =
+        *method == Method::PUT && (path.starts_with("/catalogues/") || path.starts_with("/project-uploads/"));
+    if (waits_for_others && *method == Method::POST) || deletes || transfers {
         LONG_REQUEST_TIMEOUT
     } else {
         api.config.request_timeout

@@ -50,12 +50,25 @@ pub(crate) async fn log_request(caller: &Caller, request: Request, next: Next) -
 fn redacted_body(path: &str, body: &[u8]) -> String {
     let Ok(mut value) = serde_json::from_slice::<Value>(body) else { return String::new() };
     // Addresses and configurations of providers and sinks hold passwords.
-    let has_secret_config = ["/providers", "/sinks", "/access-records", "/notification-", "/env-files", "/builds"]
-        .iter()
-        .any(|prefix| path.starts_with(prefix));
+    let has_secret_config = [
+        "/providers",
+        "/sinks",
+        "/access-records",
+        "/notification-",
+        "/env-files",
+        "/builds",
+        "/project",
+        "/catalogues",
+    ]
+    .iter()
+    .any(|prefix| path.starts_with(prefix));
     redact(
         &mut value,
-        if has_secret_config { &["url", "config", "rows", "target", "smtp_password", "text", "output"] } else { &[] },
+        if has_secret_config {
+            &["url", "config", "rows", "target", "smtp_password", "text", "output", "tree"]
+        } else {
+            &[]
+        },
     );
     value.to_string()
 }

@@ -114,6 +114,7 @@ impl World {
             release: key.release,
             kind: kind.clone(),
             number,
+            borrowed_volumes: Vec::new(),
             restart_until: None,
             phase: Phase::Pending { not_before },
             waiting: None,
@@ -161,6 +162,10 @@ impl World {
             delete_on_stop: claim.delete_on_stop,
         };
         self.jobs[index].volumes = claims.iter().map(mount).collect();
+
+        let spec = self.jobs[index].formation.and_then(|formation| self.formations[formation].spec.as_ref());
+        let borrowed = spec.and_then(|spec| self.borrowed_volumes(&spec.release).ok()).unwrap_or_default();
+        self.jobs[index].borrowed_volumes = borrowed.iter().map(|volume| volume.id.clone()).collect();
         self.set_phase(index, Phase::Placed { host, accepted: false });
     }
 

@@ -1,10 +1,11 @@
 //! The job that a host is asked to run.
 
-use flynn_types::controller::{JobTemplate, number_job};
+use flynn_types::controller::{JobTemplate, SHARES_VOLUMES, number_job};
 use flynn_types::host::{Job as HostJob, VolumeBinding};
 use flynn_types::id::{HostId, JobUuid};
 
 use crate::world::World;
+use crate::world::loan::BORROWED_IDS;
 
 impl World {
     /// Returns the job to send to `host`, or `None` if its formation or process type is unknown.
@@ -23,6 +24,21 @@ impl World {
                 .at(host, uuid.0, volumes)?;
         if let Some(number) = job.number {
             number_job(&mut host_job, &spec.release, number);
+        }
+
+        for id in &job.borrowed_volumes {
+            let target = self.volumes.find(id)?.path.clone();
+            host_job.config.volumes.push(VolumeBinding {
+                target,
+                volume: id.clone(),
+                writeable: true,
+                delete_on_stop: false,
+            });
+        }
+        if !job.borrowed_volumes.is_empty() {
+            host_job
+                .metadata
+                .extend([SHARES_VOLUMES, BORROWED_IDS].map(|key| (key.to_owned(), job.borrowed_volumes.join(" "))));
         }
         Some(host_job)
     }

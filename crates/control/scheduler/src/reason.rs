@@ -36,6 +36,11 @@ pub enum Reason {
         volume: String,
         job: JobUuid,
     },
+    /// Another app of its project has not created the volume that they share.
+    SharedVolume {
+        name: String,
+        owner: String,
+    },
     /// A drain is copying its data to another host.
     VolumeMoving {
         volume: String,
@@ -75,6 +80,7 @@ impl Reason {
             | Self::VolumeInUse { .. }
             | Self::OmniHost { .. } => true,
             Self::BackOff { .. }
+            | Self::SharedVolume { .. }
             | Self::VolumeMoving { .. }
             | Self::OtherRelease { .. }
             | Self::StartFailed { .. }
@@ -114,6 +120,9 @@ impl fmt::Display for Obstacle {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::SharedVolume { name, owner } => {
+                write!(f, "it shares the volume {name}, which {owner} of its project does not have yet")
+            }
             Self::VolumeMoving { volume } => write!(f, "its volume {volume} is moving to another host"),
             Self::BackOff { seconds, last_exit } => {
                 write!(f, "it keeps exiting, so the next start is {seconds} s later; last time: {last_exit}")

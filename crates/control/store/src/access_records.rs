@@ -1,8 +1,9 @@
-//! Copies teams, people, roles, tokens, reserved domains, the audit log, connected repositories, SSH host keys and notification
+//! Copies teams, people, roles, tokens, reserved domains, the audit log, connected repositories, SSH host keys, projects and notification
 //! channels from the controller of a backup to that of a running cluster.
 //!
 //! Rows name their apps and teams. The restore job puts in the names that these have in the running cluster, and leaves out the
 //! apps that it has not restored. A row never replaces an existing one, and never comes back after it was removed.
+//! Projects are the exception, because they go back in time with their apps.
 
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use serde_json::Value;
@@ -23,7 +24,30 @@ struct Table {
     import: &'static str,
 }
 
-const TABLES: [Table; 10] = [
+const TABLES: [Table; 13] = [
+    Table {
+        name: "projects",
+        export: "SELECT id, name, team, env, applied, branch FROM projects",
+        // The restored data needs the passwords that were generated for it. Another team's project of that name is left alone.
+        import: "(id, name, team, env, applied, branch) SELECT id, name, team, env, applied, branch FROM saved
+            ON CONFLICT (name) DO UPDATE SET env = projects.env || excluded.env, applied = excluded.applied
+            WHERE projects.team = excluded.team AND EXISTS (SELECT FROM saved WHERE source ? 'replaces')",
+    },
+    Table {
+        name: "project_apps",
+        export: "SELECT m.*, p.name AS project FROM project_members m JOIN projects p ON p.id = m.project_id",
+        import: "SELECT s.id, p.id, service, short_names FROM saved s JOIN apps a ON a.app_id = s.id
+            JOIN projects p ON p.name = source->>'project' AND p.team = a.team
+            WHERE NOT EXISTS (SELECT FROM project_apps m WHERE m.id = s.id AND (m.project_id, m.service) <> (p.id, s.service))
+            ON CONFLICT (project_id, service) DO UPDATE SET id = excluded.id, short_names = excluded.short_names
+            WHERE project_apps.id NOT IN (SELECT id FROM project_members)
+               OR (project_apps.id = excluded.id AND project_apps.short_names = '{}')",
+    },
+    Table {
+        name: "catalogues",
+        export: "TABLE catalogues",
+        import: "SELECT id, name, url, branch FROM saved ON CONFLICT DO NOTHING",
+    },
     Table {
         name: "repositories",
         export: "SELECT r.*, a.name AS app FROM repositories r JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL",

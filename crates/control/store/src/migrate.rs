@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 29] = [
+const MIGRATIONS: [(i64, &str); 30] = [
     (1000, include_str!("../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../migrations/1002_limits.sql")),
@@ -36,6 +36,7 @@ const MIGRATIONS: [(i64, &str); 29] = [
     (1210, include_str!("../migrations/1210_access.sql")),
     (1220, include_str!("../migrations/1220_worker_role.sql")),
     (1230, include_str!("../migrations/1230_dns_zones.sql")),
+    (1240, include_str!("../migrations/1240_projects.sql")),
 ];
 
 /// Why a database cannot be used.

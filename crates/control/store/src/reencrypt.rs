@@ -13,7 +13,7 @@ const PAGE_SIZE: i64 = 200;
 /// A table, its primary key with the type, and its columns with secrets.
 struct Table(&'static str, (&'static str, &'static str), &'static [&'static str]);
 
-const TABLES: [Table; 19] = [
+const TABLES: [Table; 21] = [
     Table("backup_settings", ("id", "int"), &["settings"]),
     Table("stored_backups", ("id", "text"), &["place"]),
     Table("backup_copies", ("id", "uuid"), &["place"]),
@@ -31,6 +31,8 @@ const TABLES: [Table; 19] = [
     Table("managed_certificates", ("id", "uuid"), &["key"]),
     Table("acme_config", ("id", "int"), &["account_key", "eab_hmac_key"]),
     Table("dns_zones", ("id", "uuid"), &["env"]),
+    Table("projects", ("id", "uuid"), &["env", "applied", "pending", "branch"]),
+    Table("project_builds", ("id", "uuid"), &["request", "result"]),
     Table("domain_migrations", ("migration_id", "uuid"), &["old_tls_cert", "tls_cert"]),
     Table("events", ("event_id", "bigint"), &["data"]),
 ];

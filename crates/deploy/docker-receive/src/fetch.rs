@@ -34,6 +34,8 @@ pub(crate) async fn fetch(name: &str, login: Option<Login>, egress: &Egress, lay
         on_build: settings.on_build.clone(),
         volumes: settings.volumes.keys().cloned().collect(),
         shell: settings.shell.clone(),
+        stop_signal: settings.stop_signal.clone(),
+        health_test: settings.healthcheck.test.clone(),
         layers: stored,
         ..Image::default()
     })

@@ -32,6 +32,12 @@ pub struct Image {
     /// The `SHELL`; empty for the default.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
+    /// The `STOPSIGNAL` of the base image. Only projects use it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stop_signal: String,
+    /// The `HEALTHCHECK` of the base image, beginning with `CMD`, `CMD-SHELL` or `NONE`. Only projects use it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub health_test: Vec<String>,
     /// Bottom first.
     pub layers: Vec<ImageLayer>,
 }

@@ -34,6 +34,8 @@ pub enum ReceiveError {
     Scan(#[from] ScanError),
     #[error(transparent)]
     Container(#[from] DockerfileError),
+    #[error("the folder to build has no file {}", .0.display())]
+    MissingDockerfile(std::path::PathBuf),
     #[error("cannot store the image")]
     Store(#[source] ClientError),
     #[error("cannot listen for the build")]

@@ -8,8 +8,10 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use flynn_http::{ClientError, ServerOptions};
+use flynn_project_types::receiver::FETCH_PATH;
 use flynn_types::access::WithAuthor;
 use flynn_types::controller::{App, check_app_name};
+use flynn_types::error::ApiError;
 use flynn_types::id::AppId;
 use flynn_types::source::{QUEUE_HINT_PATH, RECEIVER_GRACE_PERIOD};
 use flynn_types::status::Status;
@@ -98,6 +100,7 @@ pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: Cancel
     let router = Router::new()
         .route("/.well-known/status", get(status))
         .route(QUEUE_HINT_PATH, post(move || async move { hint.notify_one() }))
+        .route(FETCH_PATH, post(project_files))
         .fallback(handle)
         .with_state(Arc::new(shared));
     let options = ServerOptions { grace: RECEIVER_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
@@ -121,6 +124,20 @@ fn install_hook(hooks: &std::path::Path, program: &std::path::Path) -> std::io::
 
 async fn status(State(shared): State<Arc<Shared>>) -> Response {
     flynn_http::status(&Status::healthy(&shared.version))
+}
+
+/// This path is as public as the repositories, so the controller has to confirm the caller's key.
+async fn project_files(State(shared): State<Arc<Shared>>, request: Request) -> Result<Response, flynn_http::Failure> {
+    let key = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let controller = flynn_http::Client::new(&shared.controller).with_authorization(key);
+    if controller.send(Method::POST, "/project-fetches").await.is_err() {
+        return Ok(Rejection::Unauthorized.response());
+    }
+
+    let flynn_http::Json(fetch) = flynn_http::Json::read(request).await?;
+    let fetched = queue::project_files::fetch(&shared.receiver, fetch).await;
+    let fetched = fetched.map_err(|err| ApiError::validation("", &flynn_types::error::with_causes(&err)))?;
+    Ok(axum::Json(fetched).into_response())
 }
 
 /// Why a request is rejected.

@@ -9,6 +9,12 @@ pub trait Directory: Send + Sync + 'static {
     /// Returns the service with this lower-case name, if it exists.
     fn service(&self, name: &str) -> Option<ServiceView>;
 
+    /// Returns the addresses of a lower-case name outside of the zone that only some clients know, such as `db` in a project.
+    /// With `None`, the query is forwarded.
+    fn private_name(&self, _client: IpAddr, _name: &str) -> Option<Vec<IpAddr>> {
+        None
+    }
+
     /// Whether a service that is not found is certain not to exist. False until the first data from the cluster
     /// arrives. Until then the response is SERVFAIL, which resolvers do not cache, instead of NXDOMAIN.
     fn is_complete(&self) -> bool {

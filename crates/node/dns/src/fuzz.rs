@@ -44,7 +44,7 @@ pub fn fuzz_query(packet: &[u8]) {
         for (transport, limit) in [(Transport::Udp, usize::from(MAX_EDNS_LEN)), (Transport::Tcp, usize::from(u16::MAX))]
         {
             let mut out = Vec::new();
-            if shared.reply(packet, transport, scratch, &mut out) == Reply::Ready {
+            if shared.reply(packet, [127, 0, 0, 1].into(), transport, scratch, &mut out) == Reply::Ready {
                 assert!(out.len() <= limit, "{} bytes", out.len());
                 assert_eq!(out.get(..2), packet.get(..2), "the answer has the query's id");
                 assert!(out[2] & 0x80 != 0, "it is an answer");

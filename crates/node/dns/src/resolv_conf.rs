@@ -25,11 +25,16 @@ fn with_servers_behind_stub(host: &str, resolved: &str, own: &[IpAddr]) -> Vec<S
 
 /// Returns the containers' file: the search list of the host's file, and one name server.
 pub fn for_containers(host: &str, server: IpAddr) -> String {
-    let search = host.lines().rev().find_map(|line| line.strip_prefix("search ")).unwrap_or_default();
-    // systemd-resolved writes a dot for an empty list, which musl's resolver fails on.
-    let domains: Vec<_> = search.split_whitespace().filter(|domain| *domain != ".").collect();
+    let domains = search_domains(host);
     let search = if domains.is_empty() { String::new() } else { format!("search {}\n", domains.join(" ")) };
     format!("{search}nameserver {server}\n")
+}
+
+/// Parses the last `search` line of a resolv.conf(5) file.
+pub fn search_domains(text: &str) -> Vec<&str> {
+    let search = text.lines().rev().find_map(|line| line.strip_prefix("search ")).unwrap_or_default();
+    // systemd-resolved writes a dot for an empty list, which musl's resolver fails on.
+    search.split_whitespace().filter(|domain| *domain != ".").collect()
 }
 
 /// Parses the `nameserver` lines of a resolv.conf(5) file, in order and without duplicates. Skips invalid lines. IPv6

@@ -1,7 +1,7 @@
 //! The server: sockets, tasks and what they share.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use crate::forward::Forwarder;
 use crate::wire::{
     CLASS_ANY, CLASS_IN, InvalidQuery, MAX_EDNS_LEN, MAX_UDP_LEN, Query, ResponseWriter, error_reply, rcode,
 };
-use crate::zone::{Scratch, Transport, Zone};
+use crate::zone::{Scratch, Transport, Zone, respond_with_addresses};
 use crate::{tcp, udp};
 
 /// Receive buffer of the UDP socket in bytes. It holds a burst of thousands of queries while the loop is busy.
@@ -266,7 +266,14 @@ impl Shared {
     }
 
     /// Handles a packet as far as possible without waiting.
-    pub(crate) fn reply(&self, packet: &[u8], transport: Transport, scratch: &mut Scratch, out: &mut Vec<u8>) -> Reply {
+    pub(crate) fn reply(
+        &self,
+        packet: &[u8],
+        client: IpAddr,
+        transport: Transport,
+        scratch: &mut Scratch,
+        out: &mut Vec<u8>,
+    ) -> Reply {
         let query = match Query::parse(packet) {
             Ok(query) => query,
             Err(invalid) => {
@@ -279,7 +286,9 @@ impl Shared {
         let limit = max_response_len(&query, transport);
         let available = self.forwarder.is_available();
         let prefix_labels = query.name.labels_before(&self.zone.labels);
-        if prefix_labels.is_none() && available {
+        let private =
+            if prefix_labels.is_none() { self.directory.private_name(client, &query.name.text()) } else { None };
+        if prefix_labels.is_none() && private.is_none() && available {
             self.forwarded.fetch_add(1, Ordering::Relaxed);
             let cached = self.forwarder.write_cached(&query, transport, limit, out);
             return if cached { Reply::Ready } else { Reply::Forward };
@@ -287,7 +296,10 @@ impl Shared {
         let mut response = ResponseWriter::new(&query, limit, available, out);
         match prefix_labels {
             _ if query.edns.is_some_and(|edns| edns.version != 0) => response.bad_version(),
-            None => response.code(rcode::SERVFAIL),
+            None => match private {
+                Some(addresses) => respond_with_addresses(&query, addresses, &mut response),
+                None => response.code(rcode::SERVFAIL),
+            },
             Some(_) if !matches!(query.qclass, CLASS_IN | CLASS_ANY) => response.code(rcode::REFUSED),
             Some(prefix_labels) => {
                 self.zone.respond(&query, prefix_labels, transport, &*self.directory, scratch, &mut response);

@@ -43,6 +43,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks
 
 async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    let client = stream.peer_addr()?.ip();
     let mut stream = BufReader::with_capacity(1024, stream);
     let (mut packet, mut response) = (Vec::new(), Vec::new());
     loop {
@@ -60,7 +61,7 @@ async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken
             Ok(Err(err)) => return Err(err),
             Err(_idle) => return Ok(()),
         }
-        match shared.reply(&packet, Transport::Tcp, &mut Scratch::default(), &mut response) {
+        match shared.reply(&packet, client, Transport::Tcp, &mut Scratch::default(), &mut response) {
             Reply::None => return Ok(()), // the client does not speak DNS
             Reply::Ready => {}
             Reply::Forward => response = shared.forward(&packet, Transport::Tcp).await,

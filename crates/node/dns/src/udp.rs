@@ -88,7 +88,7 @@ impl Worker {
     }
 
     fn handle(&self, packet: &[u8], client: SocketAddr, scratch: &mut Scratch, response: &mut Vec<u8>) {
-        match self.shared.reply(packet, Transport::Udp, scratch, response) {
+        match self.shared.reply(packet, client.ip(), Transport::Udp, scratch, response) {
             Reply::None => {}
             Reply::Ready => send(&self.socket, response, client),
             Reply::Forward if self.tasks.len() >= MAX_PENDING_FORWARDS => {}

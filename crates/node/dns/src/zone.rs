@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rand::Rng as _;
+use rand::seq::SliceRandom as _;
 
 use crate::directory::{Directory, Instance};
 use crate::wire::{Owner, Query, ResponseWriter, push_label, rcode, rtype};
@@ -72,6 +73,17 @@ impl Zone {
             // section.
             let authority = query.qtype != rtype::SOA || response.is_negative();
             response.soa(authority, zone_at, serial());
+        }
+    }
+}
+
+/// Answers for a private name. Without addresses, the answer is empty and has no SOA record, so that resolvers do not cache it.
+pub(crate) fn respond_with_addresses(query: &Query<'_>, mut addresses: Vec<IpAddr>, response: &mut ResponseWriter<'_>) {
+    response.authoritative();
+    if matches!(query.qtype, rtype::A | rtype::ANY) {
+        addresses.shuffle(&mut rand::rng());
+        for address in addresses.into_iter().filter(IpAddr::is_ipv4).take(MAX_UDP_INSTANCES) {
+            response.address(false, Owner::Question, address);
         }
     }
 }

@@ -154,6 +154,11 @@ impl Host {
         self.with_addresses().map(|(id, ip, _)| (id, ip)).collect()
     }
 
+    /// Returns the id of the app whose job has this address, and that job's first service, which may be empty.
+    pub fn app_and_service_at(&self, ip: IpAddr) -> Option<(String, String)> {
+        self.runner.registry.app_and_service_at(ip)
+    }
+
     fn with_addresses(&self) -> impl Iterator<Item = (JobId, std::net::Ipv4Addr, ActiveJob)> {
         let jobs = self.runner.registry.list(true).into_iter();
         jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?, job)))

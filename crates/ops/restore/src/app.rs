@@ -1,4 +1,4 @@
-//! Restores a group of apps that share databases, which is usually a single app.
+//! Restores a group of apps that share databases or a project, which is usually a single app.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,6 +107,11 @@ impl<'a> Restore<'a> {
             for member in &mut progress.members {
                 member.former_names.extend(kept.iter().cloned());
                 self.finish(member).await?;
+                if let Some(project) = &member.plan.saved.project {
+                    let count = apps.iter().filter(|app| app.saved.project_name() == Some(&project.name)).count();
+                    let finished = project.finish(&self.cluster.client, &member.app.id, count).await;
+                    finished.with_context(|| format!("restore the project {}", project.name))?;
+                }
             }
             Result::<()>::Ok(())
         };
@@ -144,6 +149,12 @@ impl<'a> Restore<'a> {
                 former_names: Vec::new(),
             });
             restored?;
+            if let Some(project) = &plan.saved.project {
+                project
+                    .join(&cluster.client, &app_id)
+                    .await
+                    .with_context(|| format!("restore the project {}", project.name))?;
+            }
             self.copy_app_files(plan.saved, &app_id, |name| !name.ends_with(MANIFEST)).await?;
         }
 
@@ -211,7 +222,7 @@ impl<'a> Restore<'a> {
         for member in &progress.members {
             // An app that had no jobs has nothing to go back to.
             if let Some(snapshot) = member.snapshot.as_ref().filter(|it| it.was_running()) {
-                snapshot.wait_until_started(client, &member.plan.saved.app, &member.formations()).await?;
+                snapshot.wait_until_started(client, member.plan.saved, &member.formations()).await?;
             }
         }
         Ok(())
@@ -287,7 +298,7 @@ impl<'a> Restore<'a> {
     /// Creates the app with an id by which later restores find it. They must not take a copy for the original.
     async fn create(
         &self,
-        AppPlan { saved: SavedApp { app: saved, access, .. }, team, .. }: &AppPlan<'_>,
+        AppPlan { saved: SavedApp { app: saved, access, has_only_saved_routes, .. }, team, .. }: &AppPlan<'_>,
     ) -> Result<App> {
         let (client, ids) = (&self.cluster.client, &self.cluster.ids);
         let creating = || format!("create app {}", saved.name);
@@ -305,6 +316,11 @@ impl<'a> Restore<'a> {
             }
         };
 
+        if *has_only_saved_routes {
+            for route in client.app_routes(&created.id).await.with_context(creating)? {
+                client.delete_route(&created.id, routes::kind_of(&route), &route.id).await.with_context(creating)?;
+            }
+        }
         if access.is_protected {
             let change = AppAccessChange { team: None, is_protected: Some(true) };
             client.change_app_access(&created.id, &change).await.with_context(creating)?;

@@ -55,10 +55,11 @@ pub(crate) async fn receive(
             Source::Dump => return Ok(None),
             Source::Archive => store(config, &mut input).await,
             Source::Stored(id) => {
-                let download = match &order.app {
-                    Some(app) => cluster.stored_archive_of_app(id, app).await,
-                    None => cluster.stored_archive(id).await,
-                };
+                let download =
+                    match order.app.as_ref().filter(|name| !name.starts_with(flynn_project_types::RESTORE_PREFIX)) {
+                        Some(app) => cluster.stored_archive_of_app(id, app).await,
+                        None => cluster.stored_archive(id).await,
+                    };
                 let download = download.with_context(|| "fetch the backup".into())?;
                 store(config, StreamReader::new(streams::from_body(download.bytes))).await
             }

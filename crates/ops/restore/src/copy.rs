@@ -2,6 +2,7 @@
 //! app keeps the names that its services have in this cluster.
 
 use flynn_types::controller::{App, Release, app_meta, check_app_name};
+use flynn_types::project::BORROWED_VOLUMES;
 
 use crate::error::{Result, ResultExt as _, failure};
 use crate::saved::SavedCluster;
@@ -11,6 +12,12 @@ pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Res
     check_app_name(name).with_context(|| format!("name the copy {name:?}"))?;
     let [saved] = &mut backup.apps[..] else { return Err(failure("only a single app can get a new name")) };
     backup.is_copy = true;
+    if saved.releases.iter().any(|it| it.id == saved.app.release_id && it.meta.contains_key(BORROWED_VOLUMES)) {
+        return Err(failure(format!(
+            "{} uses the volumes of another app of its project, which a copy cannot",
+            saved.app.name
+        )));
+    }
 
     let prefix = format!("{}-", saved.app.service_prefix());
     let rename_service = |service: &mut String| {
@@ -30,6 +37,8 @@ pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Res
         route.managed_certificate_domain.clear();
     }
 
+    // In the project, the copy would write to the original's databases and volumes.
+    saved.project = None;
     saved.schedules.clear();
     saved.app.meta.remove(app_meta::SERVICE_PREFIX);
     name.clone_into(&mut saved.app.name);

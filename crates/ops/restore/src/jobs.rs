@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::error::{Result, ResultExt as _, failure};
 use crate::resources::assign;
 use crate::routes::RouteSnapshot;
+use crate::saved::SavedApp;
 
 /// How long a replaced app's jobs may take to exit after their requests, before its database is switched anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,7 +64,7 @@ impl Snapshot {
     pub(crate) async fn wait_until_started(
         &self,
         client: &Client,
-        saved: &App,
+        SavedApp { app: saved, project, .. }: &SavedApp,
         formations: &[Formation],
     ) -> Result<()> {
         let name = &self.app.name;
@@ -84,8 +85,9 @@ impl Snapshot {
                 return Ok(());
             }
 
+            // The apps of a project start together, so a job may exit until its database is healthy.
             let exits = jobs.iter().filter(|job| job.state == Some(JobState::Down)).count();
-            if exits >= MAX_EXITS_PER_JOB * desired || Instant::now() > deadline {
+            if (project.is_none() && exits >= MAX_EXITS_PER_JOB * desired) || Instant::now() > deadline {
                 let reason = jobs.iter().find_map(|job| job.host_error.clone());
                 let reason = reason.unwrap_or_else(|| format!("see `flynn -a {name} log`"));
                 return Err(failure(format!(

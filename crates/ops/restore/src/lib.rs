@@ -37,6 +37,7 @@ mod jobs;
 mod lock;
 mod network;
 mod plan;
+mod projects;
 mod releases;
 mod resources;
 mod routes;
@@ -192,7 +193,8 @@ async fn carry_out<'a>(
         names.apps.extend(apps.iter().find(|app| app.id == id).map(|app| (saved_id, app.name.clone())));
     }
     if !saved.is_one_app {
-        let tables = ["users", "team_domains", "audit_log", "notification_settings", "notification_channels"];
+        let tables =
+            ["users", "team_domains", "audit_log", "notification_settings", "notification_channels", "catalogues"];
         access::copy(&saved.client, &cluster.client, &tables, &names).await?;
     }
     if !saved.is_copy {

@@ -100,9 +100,13 @@ impl<'a> Plan<'a> {
         for app in self.apps.iter().filter(|app| app.is_restored()) {
             let ids = app.saved.databases().map(|it| it.resource.id.as_str());
             let loaded: Vec<_> = ids.filter(|id| self.databases[id].is_loaded()).collect();
-            let (sharing, others): (Vec<_>, Vec<_>) = groups
-                .into_iter()
-                .partition(|group| group.iter().any(|other| loaded.iter().any(|id| other.saved.role_of(id).is_some())));
+            let belongs_with = |other: &&AppPlan<'_>| {
+                let is_same_project =
+                    app.saved.project.is_some() && app.saved.project_name() == other.saved.project_name();
+                is_same_project || loaded.iter().any(|id| other.saved.role_of(id).is_some())
+            };
+            let (sharing, others): (Vec<_>, Vec<_>) =
+                groups.into_iter().partition(|group| group.iter().any(belongs_with));
 
             groups = others;
             groups.push(sharing.into_iter().flatten().chain([app]).collect());

@@ -13,6 +13,7 @@ use flynn_types::router::{Route, RoutePolicy};
 
 use crate::archive::SavedArchive;
 use crate::error::{Result, ResultExt as _, failure};
+use crate::projects::{self, Membership};
 use crate::scratch::Server;
 use crate::service::Service;
 use crate::survey::instance_of;
@@ -26,6 +27,9 @@ const BLOBSTORE: &str = "blobstore";
 #[derive(Debug, Default)]
 pub(crate) struct SavedApp {
     pub(crate) app: App,
+    pub(crate) project: Option<Membership>,
+    /// The app of a project, and a copy of it, must not become public by a default route.
+    pub(crate) has_only_saved_routes: bool,
     pub(crate) access: flynn_types::access::AppAccess,
     /// Oldest first.
     pub(crate) releases: Vec<Release>,
@@ -49,6 +53,10 @@ pub(crate) struct SavedApp {
 }
 
 impl SavedApp {
+    pub(crate) fn project_name(&self) -> Option<&str> {
+        self.project.as_ref().map(|project| project.name.as_str())
+    }
+
     /// Returns the attachments of the resources in the platform's own server and in database instances.
     pub(crate) fn databases(&self) -> impl Iterator<Item = &ResourceAttachment> {
         self.attachments.iter().filter(|it| it.provider_name == POSTGRES || instance_of(&it.resource).is_some())
@@ -75,6 +83,7 @@ pub(crate) struct SavedCluster {
     pub(crate) client: Client,
     /// `None` for the layout of earlier releases.
     pub(crate) archive: Option<SavedArchive>,
+    /// The restore is limited to one app, or to the apps of one project.
     pub(crate) is_one_app: bool,
     pub(crate) is_copy: bool,
     _controller: Service,
@@ -119,31 +128,32 @@ impl SavedCluster {
     /// Forgets the other apps, with their files, teams, roles and tokens.
     pub(crate) async fn narrow_to(&mut self, server: &Server, name: &str) -> Result<()> {
         let names = self.apps.iter().map(|saved| &*saved.app.name).collect::<Vec<_>>().join(", ");
-        self.apps.retain(|saved| saved.app.name == name);
-        let saved =
-            self.apps.first().ok_or_else(|| failure(format!("the backup has no app {name}: it has {names}")))?;
+        let project = name.strip_prefix(flynn_project_types::RESTORE_PREFIX);
+        self.apps
+            .retain(|saved| if project.is_some() { saved.project_name() == project } else { saved.app.name == name });
+        if self.apps.is_empty() {
+            let missing = project.map_or_else(|| format!("app {name}"), |project| format!("project {project}"));
+            return Err(failure(format!("the backup has no {missing}: it has {names}")));
+        }
+        let ids: Vec<_> = self.apps.iter().map(|saved| saved.app.id.clone()).collect();
         self.is_one_app = true;
 
         // The names of an image's files have ids that its artifact has too.
-        let images = serde_json::json!(saved.artifacts).to_string();
+        let images = self.apps.iter().map(|saved| serde_json::json!(saved.artifacts).to_string()).collect::<String>();
         let is_own = |file: &String| {
             let id = file.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
-            file.contains(&saved.app.id) || images.contains(file) || (id.len() >= 32 && images.contains(id))
+            ids.iter().any(|app| file.contains(app)) || images.contains(file) || (id.len() >= 32 && images.contains(id))
         };
         self.files.iter_mut().for_each(|files| files.names.retain(is_own));
 
         let mut sql = server.connect(&self.database).await?;
         for statement in [
-            "DELETE FROM grants WHERE app_id IS DISTINCT FROM $1::uuid",
-            "DELETE FROM tokens WHERE app_ids IS DISTINCT FROM ARRAY[$1::uuid]",
-            "DELETE FROM repositories WHERE app_id <> $1::uuid",
-            "DELETE FROM teams WHERE name <> (SELECT team FROM apps WHERE app_id = $1::uuid)",
+            "DELETE FROM grants WHERE (app_id = ANY($1::uuid[])) IS NOT TRUE",
+            "DELETE FROM tokens WHERE (app_ids <@ $1::uuid[]) IS NOT TRUE",
+            "DELETE FROM repositories WHERE app_id <> ALL($1::uuid[])",
+            "DELETE FROM teams WHERE name NOT IN (SELECT team FROM apps WHERE app_id = ANY($1::uuid[]))",
         ] {
-            sqlx::query(statement)
-                .bind(&saved.app.id)
-                .execute(&mut sql)
-                .await
-                .with_context(|| format!("single out {name}"))?;
+            sqlx::query(statement).bind(&ids).execute(&mut sql).await.with_context(|| format!("single out {name}"))?;
         }
         Ok(())
     }
@@ -165,6 +175,11 @@ impl SavedCluster {
                 let name = app.name.clone();
                 apps.push(read(&client, app).await.with_context(|| format!("read app {name} of the backup"))?);
             }
+        }
+        let mut memberships = projects::read(&client).await.with_context(reading)?;
+        for saved in &mut apps {
+            saved.project = memberships.remove(&saved.app.id);
+            saved.has_only_saved_routes = saved.project.is_some();
         }
         apps.sort_by(|one, other| one.app.name.cmp(&other.app.name));
         Ok(Self {

@@ -75,7 +75,7 @@ pub(crate) fn commands_print_what_is_shown(user: &User<'_>, dir: &Path, name: &s
     if std::env::var(DOCUMENTS_VAR).is_ok_and(|mode| mode == "write") {
         let page =
             new.iter().rev().fold(page.to_owned(), |page, (example, output)| with_output(&page, example, output));
-        std::fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name), page).unwrap();
+        std::fs::write(flynn_test_support::checkout::path(name), page).unwrap();
     }
     mismatches
 }

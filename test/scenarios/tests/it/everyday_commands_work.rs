@@ -1,7 +1,5 @@
 //! Runs the test scripts of `test/cases` that need no languages, side by side in one cluster.
 
-use std::path::Path;
-
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{Platform, User};
 
@@ -11,7 +9,7 @@ const SCRIPTS: [&str; 4] = ["app-data", "deployments", "heroku-habits", "remote-
 
 /// Runs each test of a script with a timeout of its own, and returns the output of those that fail.
 pub(crate) fn failures_of(platform: &Platform, user: &User<'_>, script: &str) -> Vec<String> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cases");
+    let dir = flynn_test_support::checkout::path("test/cases");
     let text = std::fs::read_to_string(dir.join(script)).unwrap();
     let names: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("test_")?.split('(').next()).collect();
     assert!(!names.is_empty(), "{script} has no tests");

@@ -115,7 +115,7 @@ mod slow {
     use crate::released_state_opens::samples_of;
     use crate::servers_are_installed::SECOND;
 
-    const BROWSER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/browser");
+    const BROWSER_SCRIPT: &str = "dashboard/e2e/browser";
 
     /// Returns whether the restore has succeeded, and its output.
     fn restore(servers: &Servers, backup: &Path) -> (bool, String) {
@@ -197,7 +197,7 @@ mod slow {
         shell.run("flynn create shop");
 
         let in_browser = |words: &[&str]| {
-            let mut browser = Command::new(BROWSER_SCRIPT);
+            let mut browser = Command::new(flynn_test_support::checkout::path(BROWSER_SCRIPT));
             browser.args(words).env("PROFILE", servers.dist().join("profile"));
             browser.env("DOMAIN", Platform::domain("dashboard").trim_start_matches("dashboard."));
             servers.browse(&mut browser)

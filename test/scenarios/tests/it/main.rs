@@ -60,6 +60,7 @@ mod platforms_stay_light;
 mod platforms_survive;
 mod power_fails;
 mod problems_are_reported;
+mod projects_are_applied;
 mod push_output_is_accurate;
 mod released_clusters_are_updated;
 mod released_state_opens;

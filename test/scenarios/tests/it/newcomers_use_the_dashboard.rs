@@ -3,7 +3,7 @@
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{DatabaseApp, Platform, User};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/first-hour");
+const SCRIPT: &str = "dashboard/e2e/first-hour";
 
 #[test]
 fn a_newcomer_deploys_breaks_and_mends_an_app_in_the_browser() {
@@ -11,7 +11,10 @@ fn a_newcomer_deploys_breaks_and_mends_an_app_in_the_browser() {
     let printed = platform.bootstrap().unwrap();
     let link = printed.lines().find(|line| line.contains("/invitation#")).expect(&printed);
 
-    let mut browser = User::at(&platform).unwrap().browser_script(SCRIPT, link).unwrap();
+    let mut browser = User::at(&platform)
+        .unwrap()
+        .browser_script(flynn_test_support::checkout::path(SCRIPT).to_str().unwrap(), link)
+        .unwrap();
     let output = browser.output().unwrap();
 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()));

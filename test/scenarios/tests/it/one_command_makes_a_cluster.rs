@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::servers_are_installed::{FIRST, SECOND, an_installed_host_refuses_strangers_until_they_are_allowed};
 use crate::users_push_code::assert_contains;
 
-const BROWSER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/new-cluster");
+const BROWSER_SCRIPT: &str = "dashboard/e2e/new-cluster";
 /// Where Pebble looks for the challenges by HTTP.
 const CHALLENGE_PORT: u16 = 8080;
 
@@ -52,7 +52,7 @@ fn start_authority(servers: &Servers) -> (Pebble, Program) {
 }
 
 fn go_through_the_checklist(servers: &Servers, link: &str, pebble: &Pebble, bucket: &Bucket, credentials: &[String]) {
-    let mut browser = Command::new(BROWSER_SCRIPT);
+    let mut browser = Command::new(flynn_test_support::checkout::path(BROWSER_SCRIPT));
     browser.arg(link).env("UPDATE", "yes");
     browser.env("ACME_DIRECTORY", pebble.directory().replace("localhost", "127.0.0.1"));
     browser.env("BACKUP_URL", format!("s3://{}/cluster", bucket.name));

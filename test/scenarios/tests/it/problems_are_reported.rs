@@ -1,14 +1,13 @@
 //! A mail server and a webhook receiver hear once of a problem and once of its end, whatever fails in between.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use flynn_harness::{ClusterOptions, Host, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 
 use crate::users_push_code::{Repository, assert_contains};
 
-const RECEIVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cases/notification-receivers");
+const RECEIVERS: &str = "test/cases/notification-receivers";
 
 /// Starts the receivers on a host, and adds their channels. They run as long as the result exists.
 pub(crate) fn start_receivers<'a>(host: Host<'a>, shop: &Repository<'_>, topics: &str) -> impl Sized + use<'a> {
@@ -24,7 +23,13 @@ pub(crate) fn start_receivers<'a>(host: Host<'a>, shop: &Repository<'_>, topics:
     ));
     let vars =
         BTreeMap::from([("PYTHONPATH", flynn_test_support::install::notification_receivers().display().to_string())]);
-    host.start_program("receivers", Path::new(RECEIVERS), &[&ip, &shop.dir.display().to_string()], &vars).unwrap()
+    host.start_program(
+        "receivers",
+        &flynn_test_support::checkout::path(RECEIVERS),
+        &[&ip, &shop.dir.display().to_string()],
+        &vars,
+    )
+    .unwrap()
 }
 
 /// Waits until both receivers have this many messages, and checks them. `-` starts the title of a problem that has ended.

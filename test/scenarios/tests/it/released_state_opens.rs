@@ -4,7 +4,7 @@
 mod whole_platform;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
@@ -21,7 +21,7 @@ const DATABASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const RELEASES: [&str; 2] = ["c1e8124", "e66fa25"];
 
 pub(crate) fn samples_of(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release)
+    flynn_test_support::checkout::path("test/released").join(release)
 }
 
 /// One host, down, with the disk that the release left.

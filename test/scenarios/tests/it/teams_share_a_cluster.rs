@@ -1,7 +1,5 @@
 //! Follows a team through a real cluster, a browser and an OpenID Connect server. `test/cases/team` has the steps.
 
-use std::path::Path;
-
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{Platform, User};
 
@@ -16,7 +14,7 @@ fn a_team_works_without_the_clusters_key() {
     let dir = platform.cluster.dir().join("work");
     prepare(&platform, &user, &dir);
 
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cases/team");
+    let script = flynn_test_support::checkout::path("test/cases/team");
     let text = std::fs::read_to_string(&script).unwrap();
     let steps: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("step_")?.split('(').next()).collect();
     assert!(!steps.is_empty());

@@ -174,6 +174,11 @@ async fn order(
         return Err(Failure::new("--as makes a copy of one app: name that app with --app"));
     }
 
+    let project = arguments.value("--project").map(|name| format!("{}{name}", flynn_project_types::RESTORE_PREFIX));
+    if app.is_some() && project.is_some() {
+        return Err(Failure::new("name either an app or a project"));
+    }
+
     // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
     let controller = controller.with_secrets(&["AUTH_KEY", "DEFAULT_ROUTE_DOMAIN", "PGDATABASE"]);
     let own = controller.current_release("controller").await?.env;
@@ -190,7 +195,7 @@ async fn order(
             Some(_) => BackupSource::Dump,
             None => BackupSource::Stored(arguments.value("--backup").unwrap_or_default().to_owned()),
         },
-        app: app.map(str::to_owned),
+        app: app.map(str::to_owned).or(project),
         new_name: new_name.map(str::to_owned),
     })
 }

@@ -85,4 +85,5 @@ pub fn endpoints() -> Endpoints {
         .merge(flynn_monitoring::endpoints())
         .merge(flynn_notifications::endpoints())
         .merge(flynn_people::endpoints())
+        .merge(flynn_projects::endpoints())
 }

@@ -1,20 +1,18 @@
 //! Starts the job of a scheduled run, and follows it to its end. Each step is safe to repeat, also by two controllers at once.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use chrono::TimeDelta;
 use flynn_core::ApiState;
 use flynn_core::hosts::{self, host_error};
-use flynn_core::jobs::JobPlan;
+use flynn_core::jobs::{JobPlan, log_end};
 use flynn_host_client::Client as HostClient;
 use flynn_store as store;
 use flynn_store::schedule::ActiveRun;
 use flynn_store::{Error, Result};
 use flynn_types::controller::{RunState, ScheduledRun};
 use flynn_types::error::{ApiError, with_causes};
-use flynn_types::host::attach::{FLAG_LOGS, FLAG_STDERR, FLAG_STDOUT, Frame};
-use flynn_types::host::{ActiveJob, AttachRequest};
+use flynn_types::host::ActiveJob;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -25,8 +23,6 @@ pub(super) const MAX_DELAY: TimeDelta = TimeDelta::minutes(5);
 const PROCESS_TYPE: &str = "cron";
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const OUTPUT_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_OUTPUT_BYTES: usize = 64 << 10;
 
 /// Takes the run one step further. Fails if the next pass has to try that step again.
 pub(super) async fn advance(api: &ApiState, mut active: ActiveRun) -> Result<()> {
@@ -95,26 +91,8 @@ async fn ended(host: &HostClient, job: &ActiveJob, run: ScheduledRun) -> Schedul
         (None, Some(0)) => (RunState::Succeeded, String::new()),
         (None, status) => (RunState::Failed, format!("exit status {}", status.unwrap_or(-1))),
     };
-    let mut output = VecDeque::new();
-    let _ = timeout(OUTPUT_TIMEOUT, read_output(host, &run.job_id, &mut output)).await; // a part is better than nothing
-    let output = String::from_utf8_lossy(output.make_contiguous()).replace('\0', "");
+    let output = log_end(host, &run.job_id, false).await;
     ScheduledRun { state, reason, output, ..run }
-}
-
-/// Keeps the end of a job's log.
-async fn read_output(host: &HostClient, job: &str, output: &mut VecDeque<u8>) -> Option<()> {
-    let request = AttachRequest {
-        job_id: job.to_owned(),
-        flags: FLAG_LOGS | FLAG_STDOUT | FLAG_STDERR,
-        ..AttachRequest::default()
-    };
-    let (_sender, mut receiver) = host.attach(&request).await.ok()?;
-    receiver.attached().await.ok()?;
-    while let Frame::Data { payload, .. } = receiver.next().await.ok()?? {
-        output.extend(payload);
-        output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
-    }
-    Some(())
 }
 
 /// Returns `false` if another controller has changed the run.

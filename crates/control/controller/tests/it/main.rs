@@ -14,6 +14,7 @@ mod inventory;
 mod jobs;
 mod names;
 mod openapi;
+mod projects;
 mod releases;
 mod resources;
 mod routes;

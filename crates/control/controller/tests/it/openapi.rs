@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn the_checked_in_document_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/openapi.json");
+    let path = &flynn_test_support::checkout::path("docs/openapi.json");
     let generated = format!("{:#}\n", document(&endpoints().operations));
     if std::env::var_os("FLYNN_UPDATE_OPENAPI").is_some() {
         std::fs::write(path, &generated).unwrap();

@@ -7,6 +7,7 @@ use flynn_store::formation::StoredFormation;
 use flynn_store::{AppUuid, ReleaseUuid, Result};
 use flynn_types::controller::{ExpandedFormation, Release};
 use flynn_types::image::Artifact;
+use flynn_types::project::{BORROWED_VOLUMES, VOLUME_OWNER};
 use flynn_types::time::GoTime;
 use sqlx::PgConnection;
 
@@ -45,7 +46,24 @@ pub async fn expand(sql: &mut PgConnection, formations: Vec<StoredFormation>) ->
             deprecated_artifact: None,
         }
     });
-    Ok(expanded.collect())
+
+    let mut expanded: Vec<_> = expanded.collect();
+    for formation in &mut expanded {
+        name_volume_owner(sql, formation).await?;
+    }
+    Ok(expanded)
+}
+
+/// Users can write any metadata, so only the app's project decides whose volumes it gets. That takes a query for each such app.
+async fn name_volume_owner(sql: &mut PgConnection, formation: &mut ExpandedFormation) -> Result<()> {
+    let Some(release) = &mut formation.release else { return Ok(()) };
+    release.meta.remove(VOLUME_OWNER);
+    let (Some(app), Some(loan)) = (&formation.app, release.meta.get(BORROWED_VOLUMES)) else { return Ok(()) };
+
+    let owner = loan.split(' ').next().unwrap_or_default();
+    let id = store::project::sibling(sql, AppUuid::parse(&app.id)?, owner).await?;
+    release.meta.extend(id.map(|id| (VOLUME_OWNER.to_owned(), id)));
+    Ok(())
 }
 
 fn artifacts_of(release: Option<&Release>, artifacts: &BTreeMap<String, Artifact>) -> Vec<Artifact> {

@@ -32,6 +32,16 @@ impl JobPlan {
         }
     }
 
+    /// Mounts the volumes that the job `owner` has in another plan's app and release, and creates the missing ones.
+    /// The caller has checked that both apps are in one project.
+    pub async fn borrow_volumes(&mut self, api: &ApiState, mut lender: Self, owner: String) -> Result<()> {
+        lender.create_missing_volumes(api, &owner).await?;
+        lender.mount_volumes_of(api, owner.clone()).await?;
+        self.shared_volumes = lender.shared_volumes;
+        self.new.meta.insert(SHARES_VOLUMES.to_owned(), owner);
+        Ok(())
+    }
+
     async fn mount_volumes_of(&mut self, api: &ApiState, owner: String) -> Result<()> {
         let paths = self.paths_of(&owner)?;
         self.shared_volumes = shared_volumes(&mut *api.sql().await?, &self.app, &owner).await?;

@@ -84,6 +84,10 @@ fn environment(
     env.extend(entrypoint.env.clone());
     if new.release_env {
         env.extend(release.env.clone());
+
+        // A command in a project's app needs the user and the files of the app's jobs.
+        let options = release.processes.values().find_map(|process| process.env.get(flynn_job_options::VARIABLE));
+        env.extend(options.map(|options| (flynn_job_options::VARIABLE.to_owned(), options.clone())));
     }
     env.extend(new.env.clone());
     env

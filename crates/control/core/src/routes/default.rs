@@ -39,7 +39,9 @@ pub(crate) async fn add_default(
     let mut templates: Vec<_> =
         routes.into_iter().filter(|route| Some(&route.domain) == former_domain.as_ref()).collect();
     templates.sort_by_key(|route| route.path.len());
-    if templates.is_empty() {
+
+    // A private app of a project stays private under its new name.
+    if templates.is_empty() && store::project::name_of(change.sql(), store::AppUuid::parse(&app.id)?).await?.is_none() {
         templates.push(Route { service: format!("{}-web", app.name), ..Route::default() });
     }
     let policies = store::route_policy::list(change.sql(), Some(&parent_ref(app)), None).await?;

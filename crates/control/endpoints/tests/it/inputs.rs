@@ -132,6 +132,11 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
             "/notification-channels".into(),
             json!({ "kind": "slack", "target": "https://example.com" }),
         ),
+        ("post", "/project-plans", "/project-plans".into(), json!({ "project": "blog" })),
+        ("post", "/projects", "/projects".into(), json!({ "project": "blog" })),
+        ("put", "/projects/{project}/branch", "/projects/blog/branch".into(), json!({})),
+        ("put", "/project-builds/{id}", format!("/project-builds/{}", fresh()), json!({})),
+        ("put", "/catalogues/{name}", "/catalogues/own".into(), json!({})),
         ("put", "/dns-zones/{zone}", "/dns-zones/example.com".into(), json!({})),
         ("put", "/cluster/certificates", "/cluster/certificates".into(), json!({})),
         ("post", "/cluster/update", "/cluster/update".into(), json!({})),
@@ -330,7 +335,7 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 39] = [
+const BODILESS: [&str; 42] = [
     "/acme/records/{domain}/dns",
     "/backup-keys",
     "/cluster/join-command",
@@ -352,6 +357,9 @@ const BODILESS: [&str; 39] = [
     "/worker-login",
     "/notification-channels/{id}/test",
     "/webhooks/git/{id}",
+    "/webhooks/projects/{id}",
+    "/project-fetches",
+    "/project-uploads/{id}/{position}",
     "/teams/{team}",
     "/users/{email}/admin",
     "/apps/{app}/jobs/{job}/exec",

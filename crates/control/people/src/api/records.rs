@@ -71,5 +71,7 @@ async fn import(
     if table == "users" && !records.rows.is_empty() {
         dashboard::ensure(&api, &mut change).await?;
     }
-    change.commit().await
+    change.commit().await?;
+    api.wakeups.projects.wake();
+    Ok(())
 }

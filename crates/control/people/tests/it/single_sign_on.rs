@@ -13,12 +13,12 @@ use tokio::process::{Child, Command};
 
 use crate::accounts::turn_on_second_factor;
 
-const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../dashboard/e2e/identity-provider");
+const PROGRAM: &str = "dashboard/e2e/identity-provider";
 
 /// Starts a provider, and a company whose developers are those of the group `staff`.
 async fn start(trust_email: &str) -> (Company, Child) {
     let port = flynn_test_support::port::reserve().to_string();
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(flynn_test_support::checkout::path(PROGRAM));
     command.args(["127.0.0.1", &port, &format!("https://{SITE}/auth/sso/callback")]);
     let mut provider = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let first_line = BufReader::new(provider.stdout.as_mut().unwrap()).lines().next_line().await;

@@ -9,6 +9,7 @@ use flynn_types::id::{HostId, JobUuid};
 use crate::event::{JobReport, LookUpOutcome, StartOutcome};
 use crate::reason::{Reason, host_error};
 use crate::time::Time;
+use crate::world::loan::BORROWED_IDS;
 use crate::world::{
     COOLDOWN_PERIOD, Exit, Fetch, Formation, FormationKey, HostIndex, Job, JobIndex, Phase, ROUTER_TIMEOUT, Role,
     SaveState, StopStep, Timer, World,
@@ -137,12 +138,14 @@ impl World {
             JobStatus::Running => Phase::Running { host, since: report.started.max(Time(1)).min(now) },
             _ => Phase::Starting { host },
         };
+        let borrowed = report.adopted.meta.get(BORROWED_IDS).map_or("", String::as_str);
         let index = self.insert_job(Job {
             uuid: report.uuid,
             app: key.app,
             release: key.release,
             kind: report.kind.as_str().into(),
             number: report.adopted.meta.get(JOB_NUMBER).and_then(|number| number.parse().ok()),
+            borrowed_volumes: borrowed.split_whitespace().map(str::to_owned).collect(),
             restart_until: None,
             phase,
             waiting: None,

@@ -1,6 +1,6 @@
 //! Applies volume events from hosts and from the controller.
 
-use flynn_types::controller::{Volume as Record, VolumeState};
+use flynn_types::controller::{Volume as Record, VolumeState, volume_meta};
 use flynn_types::host::{VolumeEvent, VolumeEventKind, VolumeInfo};
 use flynn_types::id::{HostId, JobUuid};
 
@@ -26,6 +26,7 @@ impl World {
 
     /// A host has the volume.
     pub(super) fn volume_on_host(&mut self, host: &HostId, info: &VolumeInfo) {
+        self.mark_borrowers(info.meta.get(volume_meta::PATH).map_or("", String::as_str));
         if let Some(existing) = self.volumes.find_mut(&info.id) {
             existing.created_at = Some(info.created_at);
             if existing.state == VolumeState::Pending {
@@ -42,6 +43,7 @@ impl World {
 
     /// Applies the controller's record. It adds the job number, the decommission time, and the volumes of unreachable hosts.
     pub(super) fn volume_record(&mut self, record: &Record) {
+        self.mark_borrowers(&record.path);
         if let Some(existing) = self.volumes.find_mut(&record.id) {
             if record.number().is_some() && existing.number != record.number() {
                 existing.number = record.number();

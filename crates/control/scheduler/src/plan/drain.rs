@@ -15,7 +15,7 @@ impl Draft<'_> {
             let host = world.jobs[**job].phase.host().map(|host| &world.hosts[host]);
             host.is_some_and(|host| host.draining && !host.shutting_down && host.is_healthy())
         };
-        if kind.keeps_data() || formation.is_database(&kind.name) {
+        if kind.keeps_data() || formation.borrows_volumes() || formation.is_database(&kind.name) {
             return Vec::new();
         }
         jobs.iter().filter(drains).copied().collect()

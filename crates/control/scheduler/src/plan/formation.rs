@@ -59,8 +59,10 @@ impl<'a> Draft<'a> {
     fn ordinary_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
         let desired = self.world.guarded_count(formation, kind);
         let mut jobs = self.evict_by_tags(kind);
-        if kind.keeps_data() {
+        let has_data = kind.keeps_data() || formation.borrows_volumes();
+        if has_data {
             self.stop_for_restart(&mut jobs);
+            self.stop_on_replaced_volumes(&mut jobs);
         }
         if formation.has_numbered_volumes(kind) {
             self.stop_by_number(formation, kind, &mut jobs, desired);
@@ -71,7 +73,7 @@ impl<'a> Draft<'a> {
         if !evictable.is_empty() {
             new.extend(self.move_one(index, kind, desired, &mut jobs, &evictable));
         } else {
-            match self.next_restart(&jobs).filter(|_| !kind.keeps_data()) {
+            match self.next_restart(&jobs).filter(|_| !has_data) {
                 Some(old) if jobs.len() == desired => new.extend(self.create_replacement(index, kind, old)),
                 Some(old) if jobs.len() == desired + 1 => self.evict_one(desired, &mut jobs, &[old]),
                 _ => {

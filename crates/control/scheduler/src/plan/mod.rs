@@ -4,6 +4,7 @@ mod draft;
 mod drain;
 mod explain;
 mod formation;
+mod loans;
 mod maintenance;
 mod numbers;
 mod omni;

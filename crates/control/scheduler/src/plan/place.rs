@@ -134,7 +134,9 @@ impl Draft<'_> {
         self.placer().start_type(world, jobs);
         let mut cached_reason = None;
         for candidate in &candidates {
-            if !kind.volumes.is_empty() {
+            if let Some(spec) = formation.spec.as_ref().filter(|_| formation.borrows_volumes()) {
+                self.place_beside_owner(&spec.release, kind, candidate);
+            } else if !kind.volumes.is_empty() {
                 self.place_with_volumes(formation, kind, candidate);
             } else if let Some(host) = self.placer().choose(world, kind, candidate.avoid) {
                 self.start(candidate, kind, host, Vec::new());

@@ -171,15 +171,16 @@ impl<'a> Draft<'a> {
 
     /// Returns a reason to wait if one of the volumes is the source or the incomplete copy of a move.
     fn moving_reason(&self, volumes: &[Option<VolumeCandidate<'_>>]) -> Option<Reason> {
-        let is_moving = |volume: &&Volume| {
-            self.world.host(&volume.host).is_some_and(|host| host.tags.contains_key(&moving_tag(&volume.id)))
-        };
-        let volume = volumes.iter().flatten().map(|usable| usable.volume).find(is_moving)?;
+        let volume = volumes.iter().flatten().map(|usable| usable.volume).find(|volume| self.is_moving(volume))?;
         Some(Reason::VolumeMoving { volume: volume.id.clone() })
     }
 
+    pub(super) fn is_moving(&self, volume: &Volume) -> bool {
+        self.world.host(&volume.host).is_some_and(|host| host.tags.contains_key(&moving_tag(&volume.id)))
+    }
+
     /// Returns why the type's jobs cannot run on a host. Draining does not count, because the data is there.
-    fn unfit_reason(&self, id: &HostId, kind: &TypeState) -> Option<String> {
+    pub(super) fn unfit_reason(&self, id: &HostId, kind: &TypeState) -> Option<String> {
         let Some(host) = self.world.host(id) else { return Some("is not in the cluster".into()) };
         if let Some((key, value)) = kind.tags.iter().find(|(key, value)| host.tags.get(key) != Some(value)) {
             return Some(format!("has no tag {key}={value}"));

@@ -5,6 +5,7 @@ mod explain;
 mod history;
 mod hosts;
 mod jobs;
+mod loans;
 mod numbers;
 mod placement;
 mod rolling;

@@ -112,6 +112,7 @@ impl World {
         self.dirty.formations.insert(index);
         let formation = &self.formations[index];
         if (formation.is_critical()
+            || formation.borrows_volumes()
             || formation.types.iter().any(|kind| formation.is_rolling(kind) || formation.has_numbered_volumes(kind)))
             && let Some(releases) = self.apps.get(&formation.key.app)
         {

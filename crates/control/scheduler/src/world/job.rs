@@ -45,6 +45,8 @@ pub struct Job {
     pub exit_status: Option<i32>,
     pub host_error: Option<String>,
     pub volumes: Vec<Mount>,
+    /// The ids of the volumes of another app that it mounts.
+    pub(crate) borrowed_volumes: Vec<String>,
     /// `None` for one-off jobs.
     pub(crate) formation: Option<FormationIndex>,
     pub(crate) requests: ResourceAmounts,

@@ -5,6 +5,7 @@ mod formation;
 mod host;
 mod ids;
 mod job;
+pub(crate) mod loan;
 mod routers;
 mod routing;
 mod scale;

@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 use crate::rig::wait_timeout;
 
-const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/cases");
+const CASES: &str = "test/cases";
 /// Has one object of most kinds.
 const SCHEMA: &str = "psql -Xq -v ON_ERROR_STOP=1 -f $CASES/pg-restore-changed-schema/schema.sql";
 /// Adds objects that depend on those of [`SCHEMA`].
@@ -60,7 +60,9 @@ impl App {
 
         let mut command = Command::new("bash");
         command.args(["-ec", script]).current_dir(self.dir.path()).kill_on_drop(true);
-        command.envs(environment(volume.to_str().unwrap(), jobs)).env("CASES", CASES);
+        command
+            .envs(environment(volume.to_str().unwrap(), jobs))
+            .env("CASES", flynn_test_support::checkout::path(CASES));
         command.env("PGHOST", server.get_socket().unwrap()).env("PGDATABASE", server.get_database().unwrap());
         command.env("PGUSER", &self.role).env("PGCLIENTENCODING", "UTF8").env("PATH", Programs::client_search_path());
         command

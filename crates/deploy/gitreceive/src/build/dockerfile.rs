@@ -37,11 +37,35 @@ const BUFFER_SIZE: usize = 256 << 10;
 /// cancellation are cached.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
-    DockerSource { text, ignored }: DockerSource,
+    source: DockerSource,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
 ) -> Result<(Report, Vec<String>), ReceiveError> {
-    let file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
+    let (report, artifacts, image) = build_image(context, source, "", variables, cancelled).await?;
+    for warning in context.config.controller.missing_volume_warnings(&context.app.id, PROCESS, &image.volumes).await {
+        context.out.print_line(&format!(" !     {warning}"));
+    }
+    Ok((report, artifacts))
+}
+
+/// Like [`build`], up to the stage `target` unless that is empty. Also returns the image's settings.
+pub(crate) async fn build_image(
+    context: &BuildContext<'_>,
+    DockerSource { text, ignored }: DockerSource,
+    target: &str,
+    variables: BTreeMap<String, String>,
+    cancelled: &CancellationToken,
+) -> Result<(Report, Vec<String>, Image), ReceiveError> {
+    let mut file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
+    if !target.is_empty() {
+        let last = file
+            .stages
+            .iter()
+            .position(|stage| stage.name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(target)));
+        let last = last.ok_or_else(|| DockerfileError::Invalid(format!("the Dockerfile has no stage {target}")))?;
+        file.stages.truncate(last + 1);
+    }
+
     let plan = file.plan(&variables).map_err(DockerfileError::from)?;
     // The Dockerfile of `rails new` expects the secret from the environment.
     let is_rails = text.contains("SECRET_KEY_BASE_DUMMY") && !variables.contains_key("RAILS_MASTER_KEY");
@@ -72,16 +96,13 @@ pub(crate) async fn build(
     // A failed build's finished steps are cached too.
     build.save_cache(built.is_ok()).await;
     let (image, artifact) = built?;
-    for warning in context.config.controller.missing_volume_warnings(&context.app.id, PROCESS, &image.volumes).await {
-        context.out.print_line(&format!(" !     {warning}"));
-    }
     let result = BuildResult {
         kind: BuildKind::Container,
         process_types: [(PROCESS.to_owned(), String::new())].into(),
         ports: image.ports(),
         ..BuildResult::default()
     };
-    Ok((Report { result, secrets }, vec![artifact.to_string()]))
+    Ok((Report { result, secrets }, vec![artifact.to_string()], image))
 }
 
 /// A build in progress.

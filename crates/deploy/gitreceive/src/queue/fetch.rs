@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use flynn_project_types::receiver::Remote;
 use flynn_types::controller::{App, release_meta};
 use flynn_types::source::{BuildAssignment, SourceKind};
 
@@ -71,6 +72,31 @@ pub(super) async fn request(
     Ok(DeployRequest { app: app.id.clone(), revision, message, changes, source: tar, large_folders: None })
 }
 
+/// Like [`export`], for a project. Only an administrator's fetch has no app, and so gets the cluster's SSH key.
+pub(super) async fn export_remote(
+    config: &Config,
+    app_id: Option<&str>,
+    remote: &Remote,
+    dir: &Path,
+    tar: &Path,
+    out: &Output,
+) -> Result<String, SourceError> {
+    let Some(app_id) = app_id else {
+        return export(&remote.url, &remote.reference, dir, tar, config.remote_access(None)).await;
+    };
+
+    let host_keys = HostKeys::of_app(&config.controller, app_id).await?;
+    let access = RemoteAccess {
+        key: &remote.private_key,
+        hosts: "",
+        first_keys: Some(host_keys.path()),
+        ..config.remote_access(Some(app_id))
+    };
+    let exported = export(&remote.url, &remote.reference, dir, tar, access).await;
+    host_keys.remember(&config.controller, app_id, out).await?;
+    exported
+}
+
 /// Fetches the code with its submodules into `dir`, packs it as `tar`, and returns the commit's hash.
 async fn export(
     url: &str,
@@ -87,7 +113,7 @@ async fn export(
     Ok(revision)
 }
 
-fn pack(files: &[(&str, &str)], to: &Path) -> io::Result<()> {
+pub(super) fn pack(files: &[(&str, &str)], to: &Path) -> io::Result<()> {
     let mut tar = tar::Builder::new(std::fs::File::create(to)?);
     for (name, content) in files {
         let mut header = tar::Header::new_gnu();

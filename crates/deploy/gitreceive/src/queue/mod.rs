@@ -2,6 +2,8 @@
 
 mod fetch;
 pub(crate) mod host_keys;
+mod project_code;
+pub(crate) mod project_files;
 #[cfg(test)]
 mod tests;
 mod unchanged_folder;
@@ -9,6 +11,7 @@ mod unchanged_folder;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_project_types::receiver::BUILD_SUFFIX;
 use flynn_types::id::AppId;
 use flynn_types::source::{BuildAssignment, is_webhook_author};
 use tokio::sync::Notify;
@@ -85,6 +88,9 @@ async fn fetch_and_deploy(
     out.waits_for("the git server");
     let app = config.controller.app(&assignment.build.app).await.map_err(controller_error("find the app"))?;
     let app = app.ok_or_else(|| ReceiveError::UnknownApp(assignment.build.app.clone()))?;
+    if assignment.build.source.location.ends_with(BUILD_SUFFIX) {
+        return Box::pin(project_code::build(config, &app, &assignment.build.id, out, cancelled)).await;
+    }
 
     let fetching = tokio::time::timeout(FETCH_TIMEOUT, fetch::request(config, &app, assignment, dir.path(), out));
     let fetched = cancelled.run_until_cancelled(fetching).await.ok_or(ReceiveError::Cancelled)?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use flynn_job_options::{EMPTY_VOLUMES, IMAGE_PATH};
 use flynn_types::resource::{ResourceType, SHM_SIZE, parse_value};
 use flynn_types::{host, init};
 use serde_json::{Value, json};
@@ -45,12 +46,27 @@ pub(super) fn all(spec: &ContainerSpec, grants: &ProfileGrants, host: &HostFacts
     let mut mounts = kernel(host.mqueue, shm_bytes(spec));
     mounts.extend(cgroups(spec.writeable_cgroups, host)?);
     mounts.extend(flynn_mounts(spec, host)?);
-    for mount in &spec.mounts {
+    if spec.init.env.contains_key(EMPTY_VOLUMES) {
+        // Not recursive: that would show a second `/proc`, without the masks of the first.
+        mounts.push(mount("bind", text(&spec.rootfs)?, IMAGE_PATH, &["bind", "nosuid", "nodev", "ro"]));
+    }
+
+    // A volume must not hide a temporary folder that lies inside of it.
+    let (inner, outer): (Vec<_>, Vec<_>) = spec.mounts.iter().partition(|mount| {
+        let parent = Path::new(&mount.location).parent().filter(|_| mount.device == "tmpfs");
+        parent.is_some_and(|parent| spec.volumes.iter().any(|volume| parent.starts_with(&volume.target)))
+            && spec.volumes.iter().all(|volume| !volume.target.starts_with(&mount.location))
+    });
+    for mount in outer {
         mounts.push(job_mount(mount)?);
     }
     for volume in &spec.volumes {
         mounts.push(bind_tree(&volume.source, &volume.target, volume.writeable)?);
     }
+    for mount in inner {
+        mounts.push(job_mount(mount)?);
+    }
+
     for Mount { source, target, writeable } in &grants.mounts {
         let access = if *writeable { "rw" } else { "rro" };
         // No `nodev`: the profile exists to expose these devices.

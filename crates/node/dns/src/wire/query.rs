@@ -63,6 +63,12 @@ impl Name {
         (0..zone.len()).all(|i| self.label(before + i) == zone[i]).then_some(before)
     }
 
+    /// The name in lower case, with dots between its labels.
+    pub(crate) fn text(&self) -> String {
+        let labels: Vec<_> = (0..self.count).map(|index| String::from_utf8_lossy(self.label(index))).collect();
+        labels.join(".")
+    }
+
     /// The name in lower case as on the wire.
     pub(crate) fn wire(&self) -> &[u8] {
         self.bytes.get(..self.len).unwrap_or(&[])

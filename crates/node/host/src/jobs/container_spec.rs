@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use flynn_container::{ContainerSpec, Limits};
 use flynn_identity::{Caller, Right};
+use flynn_job_options::{EMPTY_VOLUMES, JobOptions};
 use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
 use flynn_types::build::KEEPS_WORKSPACE;
@@ -14,13 +15,14 @@ use flynn_types::host::{ActiveJob, Job, Mountspec, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::{self, InitConfig};
 use flynn_types::network::ROUTER_GROUP;
+use flynn_types::project::NAMED_VOLUMES;
 use flynn_volume::{IdMapping, Rootfs, RootfsOptions};
 use futures_util::future::try_join_all;
 use tracing::info;
 
-use super::prepare;
 use super::runner::Runner;
 use super::volume_owner::VolumeUser;
+use super::{named_volumes, prepare};
 use crate::rootfs;
 
 /// Maximum size of one job's output that waits on disk while no daemon is running.
@@ -45,7 +47,8 @@ impl Runner {
         address: Option<Ipv4Addr>,
     ) -> Result<ContainerSpec, String> {
         let run_dir = self.run_dir(id);
-        let mut init = self.init_config(id, job);
+        let options = JobOptions::of(&job.job.config.env)?;
+        let mut init = self.init_config(id, job, &options);
         let is_build = job.job.is_build();
         let access = match Caller::from(job.job.identity()) {
             _ if is_build => Access::Nothing,
@@ -59,7 +62,17 @@ impl Runner {
             let attachment = network.attach(id, address, access, &path).await.map_err(|err| with_causes(&err))?;
             Ok::<_, String>(Some((attachment, path)))
         };
-        let mut volumes = self.volume_mounts(id, job).await?;
+
+        let (mut volumes, empty_volumes) = named_volumes::place(self.volume_mounts(id, job).await?, &options);
+        if !empty_volumes.is_empty() {
+            init.env.insert(EMPTY_VOLUMES.to_owned(), empty_volumes.join("\n"));
+        }
+        for point in named_volumes::inner_mount_points(&volumes, &empty_volumes, &options) {
+            let target = point.target.display().to_string();
+            let created = flynn_tasks::blocking(move || point.create()).await.flatten();
+            created.map_err(|err| format!("create the folder {target} in its volume: {err}"))?;
+        }
+
         let user_namespace = self.user_namespace.as_ref().filter(|_| prepare::suits_user_namespace(&job.job));
         let mapping = user_namespace.map(|namespace| IdMapping {
             user_namespace: namespace.fd(),
@@ -75,6 +88,7 @@ impl Runner {
         for (volume, mapped) in volumes.iter_mut().zip(root.mapped_volumes.iter().flatten()) {
             volume.source.clone_from(mapped);
         }
+
         let netns = attached.map(|(attachment, path)| {
             init.mac = attachment.mac.to_string();
             init.ip = format!("{}/{}", attachment.ip, attachment.prefix_len);
@@ -95,7 +109,7 @@ impl Runner {
             user_namespace: root.mapped_volumes.and(user_namespace.cloned()),
             rootfs: root.path,
             upper_dir: Some(root.upper),
-            hostname: id.hostname().to_owned(),
+            hostname: init.hostname.clone(),
             resolv_conf: netns.is_some().then(|| self.config.resolv_conf.clone()),
             netns,
             host_pid: config.host_pid_namespace,
@@ -105,7 +119,7 @@ impl Runner {
                 cpu_shares: prepare::cpu_shares(&job.job),
                 processes: prepare::processes(&job.job),
             },
-            mounts: config.mounts.clone(),
+            mounts: config.mounts.iter().cloned().chain(named_volumes::tmpfs_mounts(&options)).collect(),
             volumes,
             capabilities,
             allowed_devices: config.allowed_devices.clone(),
@@ -175,7 +189,9 @@ impl Runner {
             }
             let source = self.volumes.mount_path(&binding.volume).map_err(|err| with_causes(&err))?;
 
-            if let Some(user) = VolumeUser::of(&job.job).filter(|_| binding.writeable) {
+            // The jobs that share a named volume may have different users, and must not take each other's files.
+            let changes_owner = binding.writeable && !binding.target.starts_with(NAMED_VOLUMES);
+            if let Some(user) = VolumeUser::of(&job.job).filter(|_| changes_owner) {
                 let volume = source.clone();
                 let given = flynn_tasks::blocking(move || user.take_over(&volume)).await.flatten();
                 given.map_err(|err| format!("give volume {} to the job's user: {err}", binding.volume))?;
@@ -186,10 +202,17 @@ impl Runner {
         Ok(mounts)
     }
 
-    fn init_config(&self, id: &JobId, job: &ActiveJob) -> InitConfig {
+    fn init_config(&self, id: &JobId, job: &ActiveJob, options: &JobOptions) -> InitConfig {
         let config = &job.job.config;
         let host_environment = self.host_environment();
-        let env = prepare::environment(id, config, &host_environment);
+        let mut env = prepare::environment(id, config, &host_environment);
+
+        let hostname = if options.hostname.is_empty() { id.hostname() } else { &options.hostname };
+        if options.like_docker {
+            // Next.js, for one, listens at the address in this variable.
+            env.insert("HOSTNAME".to_owned(), config.env.get("HOSTNAME").map_or(hostname, String::as_str).to_owned());
+        }
+
         let discoverd = env.get("DISCOVERD").filter(|urls| *urls != "none").map(String::as_str).unwrap_or_default();
         InitConfig {
             args: config.args.clone(),
@@ -198,7 +221,7 @@ impl Runner {
             work_dir: config.working_dir.clone(),
             uid: config.uid.unwrap_or_default(),
             gid: config.gid.unwrap_or_default(),
-            hostname: id.hostname().to_owned(),
+            hostname: hostname.to_owned(),
             host_network: config.host_network,
             ports: config.ports.clone(),
             log_level: self.config.init_log_level.clone(),

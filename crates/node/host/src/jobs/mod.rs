@@ -4,6 +4,7 @@ mod cleanup;
 mod container_spec;
 mod gate;
 mod maintenance;
+mod named_volumes;
 mod pause;
 pub(crate) mod prepare;
 mod queue;

@@ -1,8 +1,10 @@
 //! Validates a job and adds ports, environment and limits. Pure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use flynn_identity::{Caller, Right};
+use flynn_job_options::JobOptions;
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
 use flynn_types::resource::ResourceType;
@@ -73,9 +75,13 @@ pub(crate) fn suits_user_namespace(job: &Job) -> bool {
 /// Assigns port numbers and adds `PORT…` and, for jobs with an address of their own, `EXTERNAL_IP` to the job's
 /// environment, where the API shows them.
 pub(crate) fn assign_ports(config: &mut ContainerConfig, container_ip: Option<&str>) {
+    let is_like_docker = JobOptions::of(&config.env).is_ok_and(|options| options.like_docker);
     for (index, port) in config.ports.iter_mut().enumerate() {
         if port.port == 0 {
             port.port = FIRST_PORT.saturating_add(u16::try_from(index).unwrap_or(u16::MAX));
+        }
+        if is_like_docker {
+            continue;
         }
         let number = port.port.to_string();
         if index == 0 {
@@ -122,6 +128,11 @@ pub(crate) fn rlimits(job: &Job) -> Vec<(String, u64, u64)> {
         .into_iter()
         .filter_map(|(name, kind)| limit(name, kind))
         .collect()
+}
+
+/// Returns the time between the stop signal and SIGKILL, if the job asks for one.
+pub(crate) fn stop_timeout(config: &ContainerConfig) -> Option<Duration> {
+    config.stop_timeout.or_else(|| JobOptions::of(&config.env).ok()?.stop_seconds.map(Duration::from_secs))
 }
 
 /// Size of the job's writable layer in bytes.

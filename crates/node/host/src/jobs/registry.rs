@@ -201,6 +201,13 @@ impl JobRegistry {
         self.table().user_of_address(&ip.to_string()).map(flynn_identity::Caller::of_job)
     }
 
+    pub(crate) fn app_and_service_at(&self, ip: IpAddr) -> Option<(String, String)> {
+        let table = self.table();
+        let job = table.user_of_address(&ip.to_string())?;
+        let service = job.config.ports.iter().find_map(|port| Some(port.service.as_ref()?.name.clone()));
+        Some((job.meta(flynn_types::host::metadata::APP).to_owned(), service.unwrap_or_default()))
+    }
+
     /// The active job that has a volume.
     pub(crate) fn user_of_volume(&self, volume: &str) -> Option<JobId> {
         self.table().user_of_volume(volume).cloned()

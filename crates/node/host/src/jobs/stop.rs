@@ -63,10 +63,11 @@ impl Runner {
     }
 
     pub(super) async fn stop_container(self: &Arc<Self>, id: &JobId, handle: &JobHandle) {
-        let timeout =
-            self.registry.get(id).and_then(|job| job.job.config.stop_timeout).map_or(STOP_TIMEOUT, |requested| {
-                requested.clamp(*STOP_TIMEOUT_RANGE.start(), *STOP_TIMEOUT_RANGE.end())
-            });
+        let timeout = self
+            .registry
+            .get(id)
+            .and_then(|job| super::prepare::stop_timeout(&job.job.config))
+            .map_or(STOP_TIMEOUT, |requested| requested.clamp(*STOP_TIMEOUT_RANGE.start(), *STOP_TIMEOUT_RANGE.end()));
         // A pause must not use up the time that the job has for its shutdown.
         self.end_pause(id).await;
         let mut exit = handle.container.exit();

@@ -1,0 +1,58 @@
+//! Reads `flynn.toml`, Compose files, and the templates of Coolify and Dokploy into one [`Description`] of a project.
+//!
+//! ```text
+//! Compose ─► yaml ─► interpolation ─► merge ─► key by key ─┐
+//!            ▲ templates add variables, files and domains  ├─► check ─► Description
+//! flynn.toml ─► serde ─► interpolation ────────────────────┘
+//! ```
+//!
+//! `flynn.toml` is the description's own form, so everything that a Compose file can say can also be exported. [`read`] goes on
+//! after a refusal, so that a person sees all problems at once. It also goes on without a file that the request lacks, and
+//! lists that file among its needs.
+//!
+//! **Invariant:** no I/O, no clock, no environment, no randomness but the caller's seed.
+//! **Invariant:** each key of a Compose file is applied, or gets a note or a refusal with its line.
+
+#![forbid(unsafe_code)]
+
+pub mod catalogue;
+mod check;
+mod compose;
+mod description;
+mod dotenv;
+mod interpolation;
+mod native;
+mod reader;
+mod templates;
+pub mod units;
+mod yaml;
+
+pub use compose::health_args;
+pub use description::{
+    AppSpec, Build, Command, DATABASE_MARK, Database, Description, Domain, Engine, FileSpec, Health, Process,
+    ScheduleSpec, Secret, Volume, app_name, slug,
+};
+pub use reader::{Input, Reading};
+
+use reader::Reader;
+
+/// Returns the project that the files describe.
+pub fn read(input: &Input<'_>) -> Reading {
+    let mut reader = Reader::new(input);
+    let result = reader.choose_files().and_then(|files| match &files[..] {
+        [file] if file.ends_with(".toml") => native::read(&mut reader, file),
+        _ => compose::read(&mut reader, &files),
+    });
+    reader.refuse_if_failed(result);
+
+    if reader.out.refusals.is_empty() {
+        check::all(&mut reader);
+    }
+    reader.finish()
+}
+
+/// Returns the JSON Schema of `flynn.toml`.
+pub fn schema() -> serde_json::Value {
+    let settings = schemars::r#gen::SchemaSettings::draft07().with(|settings| settings.option_add_null_type = false);
+    serde_json::json!(settings.into_generator().into_root_schema_for::<Description>())
+}

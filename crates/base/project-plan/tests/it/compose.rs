@@ -1,0 +1,123 @@
+//! The keys of Compose files.
+
+use flynn_project_file::{Command, DATABASE_MARK};
+
+use crate::project::Project;
+
+#[test]
+fn a_key_that_cannot_work_is_refused_with_its_line_and_column() {
+    for (line, refusal) in [
+        ("privileged: true", "4:5: privileged is refused"),
+        ("network_mode: host", "4:5: network_mode is refused"),
+        ("volumes: [/var/run/docker.sock:/sock]", "4:15: the Docker socket is refused"),
+        ("volumes: [/etc:/host]", "4:15: /etc is refused"),
+        ("volumes: [dtaa:/data]", "4:15: the volume dtaa is not listed"),
+        ("volumes: [./nginx.conf:/etc/nginx.conf]", "4:15: ./nginx.conf does not exist"),
+        ("cap_add: [NET_ADMIN]", "4:15: cap_add is refused"),
+        ("enviroment: [A=1]", "4:5: a service has no key enviroment"),
+        ("depends_on: [db]", "4:18: web depends on db"),
+        ("depends_on: [web]", "2:3: web: it can never start"),
+        ("image: other", "4:5: the key image is already in line 3"),
+    ] {
+        Project::web(line).assert_refused(&format!("compose.yaml:{refusal}"));
+    }
+}
+
+#[test]
+fn a_key_without_effect_is_reported() {
+    for line in [
+        "logging: {driver: none}",
+        "deploy: {mode: global}",
+        "volumes: [/etc/localtime:/etc/localtime]",
+        "ports: [53/udp]",
+    ] {
+        let (reading, _) = Project::web(line).read();
+        assert_eq!((reading.refusals.len(), reading.notes.len(), reading.notes[0].line), (0, 1, 4), "{line}");
+    }
+}
+
+#[test]
+fn variables_come_from_the_project_and_from_dotenv_but_never_from_the_server() {
+    for (written, expected) in [
+        ("$PATH", ""),
+        ("${EMPTY:-a} ${EMPTY-b} ${UNSET-c}", "a  c"),
+        ("${UNSET:-${HOST:+yes}} $$HOST $1", "yes $HOST $1"),
+        ("$URL $LITERAL $CHOSEN", "db/x $HOST project"),
+    ] {
+        let mut project = Project::web(&format!("environment: {{A: '{written}'}}"));
+        project.write(".env", "EMPTY=\nexport HOST=db # why\nURL=\"${HOST}/x\"\nLITERAL='$HOST'\nCHOSEN=file");
+        project.variables.insert("CHOSEN".into(), "project".into());
+        assert_eq!(project.app("web").env["A"], expected, "{written}");
+    }
+}
+
+#[test]
+fn a_file_from_windows_reads_like_a_clean_one() {
+    let text = "services:\n  web:\n    image: shop\n    command: |\n      echo grüß\n";
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16: Vec<_> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [windows.into_bytes(), utf16] {
+        assert_eq!(Project::with("compose.yaml", bytes).app("web"), Project::compose(text).app("web"));
+    }
+}
+
+#[test]
+fn an_override_file_adds_replaces_and_resets() {
+    let mut project = Project::compose(
+        "services: {web: {image: a, command: [one], environment: [A=1, B=1], ports: ['80'], volumes: ['old:/data']}}\nvolumes: {old: }",
+    );
+    project.write(
+        "compose.override.yaml",
+        "services: {web: {command: [two], environment: {B: 2}, ports: !reset [], volumes: ['new:/data']}}\nvolumes: {new: }",
+    );
+
+    let app = project.app("web");
+    assert_eq!((&*app.env["A"], &*app.env["B"], app.public), ("1", "2", false));
+    assert_eq!(app.processes["app"].command, Some(Command::Words(vec!["two".into()])));
+    assert_eq!(app.processes["app"].volumes["/data"].name, "new");
+}
+
+#[test]
+fn a_port_for_development_becomes_public_only_after_a_question() {
+    for (image, ports, id) in [
+        ("postgres", "5432:5432", "one:5432"),
+        ("elasticsearch", "9200:9200", "one:9200"),
+        ("adminer", "8080:8080", "one:8080"),
+        ("shop", "127.0.0.1:3000:3000", "one:3000"),
+    ] {
+        let mut project = Project::compose(&format!("services: {{one: {{image: {image}, ports: ['{ports}']}}}}"));
+        assert!(!project.plan().publishes(), "{image}");
+        assert_eq!(project.read().0.questions[0].id, id);
+
+        project.approved.insert(id.into());
+        assert!(project.plan().publishes(), "{image}");
+    }
+    assert!(Project::web("ports: ['8000:80']").plan().publishes());
+}
+
+#[test]
+fn one_line_replaces_a_stock_database_and_redirects_its_users() {
+    let mut project = Project::compose(
+        "services:
+  postgres: {image: 'postgres:17-alpine', environment: [POSTGRES_PASSWORD=pw, POSTGRES_DB=shop], x-flynn: {managed: true}}
+  web:
+    image: shop
+    depends_on: [postgres]
+    environment: [URL=postgresql+psycopg://postgres:pw@postgres/shop, DB_HOST=postgres, DB_TYPE=postgres, DB_NAME=shop, SITE_NAME=shop]",
+    );
+
+    let app = project.app("web");
+    let values: Vec<_> =
+        app.env.values().map(|value| value.replace(DATABASE_MARK, "|").replace("|postgres.", "|")).collect();
+    assert_eq!(
+        values,
+        ["|host|", "|database|", "postgres", "shop", "postgresql+psycopg://|user|:|password|@|host|:5432/|database|"]
+    );
+    assert_eq!((app.databases.len(), app.depends_on.len()), (1, 0));
+}
+
+#[test]
+fn a_list_may_close_right_below_its_key() {
+    let spread = Project::web("command: [\n      a,\n      b\n    ]").app("web");
+    assert_eq!(spread.processes["app"].command, Project::web("command: [a, b]").app("web").processes["app"].command);
+}

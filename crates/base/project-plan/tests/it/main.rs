@@ -1,0 +1,7 @@
+//! People's files, from their text to the changes of a plan. The scenario `projects_are_applied` runs such plans.
+
+mod compose;
+mod limits;
+mod plans;
+mod project;
+mod templates;

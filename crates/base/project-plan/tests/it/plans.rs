@@ -1,0 +1,156 @@
+//! Plans for a project that runs.
+
+use crate::project::{Project, lines};
+
+const SHOP: &str = "services:
+  db: {image: postgres, volumes: ['data:/data'], command: 'postgres --password ${PASSWORD}'}
+  migrate: {image: shop, depends_on: [db]}
+  web:
+    build: .
+    ports: ['80']
+    environment: [LEVEL=info, API_TOKEN=written-secret, 'URL=postgres://a:${PASSWORD}@db', PRICE=$$5]
+    volumes: ['uploads:/uploads', './key.pem:/key.pem:ro']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  worker: {image: shop, volumes: ['uploads:/srv'], depends_on: [web]}
+volumes: {data: , uploads: }
+";
+
+fn shop() -> Project {
+    let mut project = Project::compose(SHOP);
+    project.write("key.pem", "file-secret");
+    project.variables.insert("PASSWORD".into(), "stored-secret".into());
+    assert!(!format!("{:?}", project.plan()).contains("secret"));
+    project.apply();
+    project
+}
+
+fn edit(project: &Project, old: &str, new: &str) {
+    assert!(SHOP.contains(old));
+    project.write("compose.yaml", SHOP.replace(old, new));
+}
+
+#[test]
+fn a_changed_variable_replaces_only_its_app_and_new_code_also_runs_the_migration() {
+    let mut project = shop();
+    edit(&project, "LEVEL=info", "LEVEL=debug");
+    assert_eq!(lines(&project.plan().changes), ["Change web variable LEVEL"]);
+    project.apply();
+
+    project.write("main.py", "");
+    assert_eq!(lines(&project.plan().changes), ["Change migrate another run", "Change web code"]);
+}
+
+#[test]
+fn changes_by_hand_show_as_drift_and_stay_unless_the_file_has_the_setting() {
+    let mut project = shop();
+    let env = &mut project.cluster.apps.get_mut("web").unwrap().state.release.env;
+    env.extend([("LEVEL".into(), "debug".into()), ("EXTRA".into(), "1".into())]);
+
+    let plan = project.plan();
+    assert_eq!(lines(&plan.changes), ["Change web variable LEVEL by hand"]);
+    assert_eq!(lines(&plan.kept), ["Add web variable EXTRA by hand"]);
+    project.apply();
+    assert!(project.cluster.apps["web"].state.release.env.contains_key("EXTRA"));
+}
+
+#[test]
+fn a_volume_keeps_its_data_when_its_path_changes_or_an_earlier_service_begins_to_share_it() {
+    for (old, new) in [
+        ("uploads:/uploads", "uploads:/files"),
+        ("  migrate: {image", "  admin: {image: a, volumes: ['uploads:/a']}\n  migrate: {image"),
+    ] {
+        let mut project = shop();
+        let before = project.cluster.apps["web"].state.mounts.clone();
+        edit(&project, old, new);
+        project.apply();
+        assert_eq!(project.cluster.apps["web"].state.mounts, before);
+    }
+}
+
+#[test]
+fn a_renamed_service_is_refused_instead_of_getting_an_empty_volume() {
+    let mut project = shop();
+    edit(&project, "db", "database");
+    project.assert_refused("the data of the volume data is with the app jobs of db");
+}
+
+#[test]
+fn a_removed_service_is_stopped_and_keeps_its_volume() {
+    let mut project = shop();
+    project.write("compose.yaml", "services: {other: {image: a}}");
+    project.apply();
+
+    let web = &project.cluster.apps["web"].state;
+    assert_eq!((web.counts["app"], web.routes.len(), web.mounts.len()), (0, 0, 1));
+}
+
+#[test]
+fn another_port_behind_a_route_counts_as_publishing() {
+    let mut project = shop();
+    edit(&project, "['80']", "['8080']");
+    assert!(project.plan().publishes());
+}
+
+#[test]
+fn an_export_has_no_secret_and_gives_an_empty_plan() {
+    let mut project = shop();
+    project.cluster.apps.get_mut("web").unwrap().state.release.env.insert("BY_HAND".into(), "typed-secret".into());
+
+    let text = flynn_project_plan::export("shop", &project.last, &project.cluster, &project.variables).unwrap();
+    assert!(!text.contains("-secret"), "{text}");
+    project.write("flynn.toml", &text);
+    let plan = project.plan();
+    assert_eq!((plan.changes, plan.kept), (Vec::new(), Vec::new()), "{text}");
+}
+
+#[test]
+fn a_secret_of_the_env_file_stays_out_of_an_export_and_is_missed_in_a_branch() {
+    let mut project = Project::web("command: serve ${PASSWORD:-none}");
+    project.write(".env", "PASSWORD=local-secret\nUNUSED=1\n");
+    project.apply();
+    let text = flynn_project_plan::export("shop", &project.last, &project.cluster, &project.variables).unwrap();
+    assert!(!text.contains("local-secret"), "{text}");
+
+    project.write(".env", "");
+    let (reading, _) = project.read();
+    let lost = project.last.lost_variables(&reading);
+    assert!(matches!(&lost[..], [only] if only.text.starts_with("PASSWORD came from .env")), "{lost:?}");
+}
+
+#[test]
+fn a_secret_in_a_command_that_viewers_can_read_is_refused() {
+    let text = "secrets.KEY.generate = 32\n[apps.web]\nimage = 'shop'\nprocesses.app.command = 'serve ${KEY}'\n";
+    Project::with("flynn.toml", text).assert_refused("viewers can read its commands");
+}
+
+#[test]
+fn a_file_committed_to_a_folder_for_data_counts_as_detaching_its_volume() {
+    let mut project = Project::web("volumes: ['./uploads:/uploads']");
+    project.apply();
+    project.write("uploads/README.md", "Uploads go here.");
+    assert!(project.plan().detaches_a_volume());
+}
+
+#[test]
+fn nginx_restarts_with_the_service_behind_it() {
+    let mut project = shop();
+    let text = SHOP.replace("worker: {image: shop", "worker: {image: 'nginx:1'");
+    project.write("compose.yaml", &text);
+    project.apply();
+
+    project.write("compose.yaml", text.replace("LEVEL=info", "LEVEL=debug"));
+    assert_eq!(lines(&project.plan().changes), ["Change web variable LEVEL", "Change worker restart"]);
+}
+
+#[test]
+fn the_files_in_the_manual_give_plans() {
+    for (page, fence, name) in [
+        (include_str!("../../../../../docs/apps/projects.md"), "```toml\n", "flynn.toml"),
+        (include_str!("../../../../../docs/apps/compose.md"), "```yaml\n", "compose.yaml"),
+    ] {
+        let mut project = Project::with(name, page.split_once(fence).unwrap().1.split_once("```").unwrap().0);
+        project.write("index.html", "");
+        project.variables.insert("MAIL_PASSWORD".into(), "secret".into());
+        assert!(lines(&project.plan().changes).contains(&"Add web route shop.example.com".to_owned()));
+    }
+}

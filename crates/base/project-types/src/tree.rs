@@ -1,0 +1,101 @@
+//! The part of a repository that a plan needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The limit of each file, and of each mounted folder.
+pub const MAX_FILE_BYTES: usize = 512 << 10;
+/// The files name `.env`, which names further files, and so on. No chain is longer than this.
+pub const MAX_ROUNDS: usize = 8;
+
+/// All paths start at the top of the repository, and have slashes. The top itself is the empty path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SourceTree {
+    /// A folder comes with the entries of all its files.
+    pub entries: BTreeMap<String, Entry>,
+    /// A digest of the contents of each folder that is built. It is empty if there is no such folder.
+    pub digests: BTreeMap<String, String>,
+    /// There are no other files, as for a pasted text.
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "SourceEntry")]
+pub struct Entry {
+    pub kind: EntryKind,
+    pub base64: String,
+    pub is_executable: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "SourceEntryKind")]
+pub enum EntryKind {
+    #[default]
+    File,
+    Folder,
+    Missing,
+    TooLarge,
+    Outside,
+}
+
+/// The things to add to a request's tree.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(rename = "SourceNeeds")]
+pub struct Needs {
+    pub entries: BTreeSet<String>,
+    pub digests: BTreeSet<String>,
+}
+
+impl Needs {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.digests.is_empty()
+    }
+}
+
+impl Entry {
+    pub fn file(content: impl AsRef<[u8]>) -> Self {
+        Self { base64: BASE64_STANDARD.encode(content), ..Self::default() }
+    }
+
+    pub fn of_kind(kind: EntryKind) -> Self {
+        Self { kind, ..Self::default() }
+    }
+
+    pub fn content(&self) -> Option<Vec<u8>> {
+        BASE64_STANDARD.decode(&self.base64).ok()
+    }
+}
+
+impl SourceTree {
+    /// Returns the files below a folder, with their paths in it.
+    pub fn files_in(&self, folder: &str) -> Vec<(&str, &Entry)> {
+        let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
+        let following = self.entries.range(prefix.clone()..);
+        let below = following.map_while(|(path, entry)| Some((path.strip_prefix(&prefix)?, entry)));
+        below.filter(|(_, entry)| entry.kind == EntryKind::File).collect()
+    }
+}
+
+/// Resolves a path that a file in `folder` names. Returns `None` if the result lies outside of the repository.
+pub fn join_path(folder: &str, path: &str) -> Option<String> {
+    if path.starts_with(['/', '\\', '~']) || path.contains(':') {
+        return None;
+    }
+
+    let mut parts = Vec::new();
+    for part in folder.split('/').chain(path.split(['/', '\\'])) {
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop()?,
+            name => parts.push(name),
+        }
+    }
+    Some(parts.join("/"))
+}

@@ -1,0 +1,126 @@
+//! The rights to a project, and what an apply leaves behind. Without hosts, only apps without jobs can be applied.
+
+use flynn_project_types::{Applied, Entry, Plan, Project};
+use flynn_test_controller::{Caller, Company, MARKER, id_of};
+use flynn_test_support::{timeout, wait};
+use flynn_types::operation::{Operation, OperationState};
+use flynn_types::project::{BORROWED_VOLUMES, VOLUME_OWNER};
+use serde_json::{Value, json};
+
+const BLOG: &str = "secrets.KEY.generate = 32\n[apps.web]\npublic = true\nsecrets = ['KEY']\nenv.LEVEL = 'info'\n";
+
+fn request(text: &str) -> Value {
+    json!({ "project": "blog", "tree": { "is_complete": true, "entries": { "flynn.toml": Entry::file(text) } } })
+}
+
+async fn wait_until_ended(caller: &Caller<'_>) -> Operation {
+    let operation = async || caller.get("/projects/blog").await.json::<Project>().operation.unwrap();
+    wait::until("the apply has ended", timeout::seconds(60), async || operation().await.state.has_ended()).await;
+    operation().await
+}
+
+async fn apply(caller: &Caller<'_>, request: Value) {
+    caller.post("/projects", request).await.json::<Applied>();
+    let operation = wait_until_ended(caller).await;
+    assert_eq!(operation.state, OperationState::Succeeded, "{operation:?}");
+}
+
+#[tokio::test]
+async fn only_those_who_may_deploy_all_apps_change_a_project_or_read_its_secrets() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let viewer = company.member("viewer", "web", "viewer").await;
+    let stranger = company.member("stranger", "rival", "admin").await;
+    apply(&developer, request(BLOG)).await;
+    assert_eq!(developer.post("/project-plans", request(BLOG)).await.json::<Plan>().changes, []);
+
+    stranger.post("/projects", request(BLOG)).await.says(409, "belongs to others");
+    assert_eq!(stranger.get("/projects").await.json::<Value>(), json!([]));
+    assert_eq!(viewer.get("/projects").await.json::<Vec<Project>>().len(), 1);
+    for path in ["/projects/blog/variables", "/projects/blog/export"] {
+        stranger.get(path).await.says(404, "no project blog");
+        viewer.get(path).await.says(403, "role developer");
+    }
+    viewer.post("/project-plans", request(BLOG)).await.says(403, "role developer");
+    developer.delete("/projects/blog").await.says(403, "role admin");
+
+    company.controller.post("/apps/blog-web/access", &json!({ "is_protected": true })).await.empty();
+    developer.post("/projects", request(BLOG)).await.says(403, "protected app blog-web");
+}
+
+#[tokio::test]
+async fn a_file_takes_in_an_app_of_its_own_team_only_with_approval_and_never_another_teams() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let mut foreign = request("apps.web.app = 'other'");
+    foreign["approve"] = json!(["app/other"]);
+    developer.post("/projects", foreign).await.says(400, "other, is taken");
+
+    let exported = developer.get("/projects/shop/export").await.json::<Value>();
+    assert!(!exported.to_string().contains(MARKER), "{exported}");
+
+    let mut own = request("[apps.web]\napp = 'shop'\nprocesses.web.count = 0");
+    developer.post("/projects", own.clone()).await.says(400, "--approve app/shop");
+    own["approve"] = json!(["app/shop"]);
+    apply(&developer, own).await;
+    assert_eq!(developer.get("/apps/shop/release").await.json::<Value>()["env"]["SECRET"], MARKER);
+}
+
+#[tokio::test]
+async fn an_apply_that_fails_at_its_last_step_goes_back() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    apply(&developer, request(BLOG)).await;
+
+    company.controller.put("/teams/rival/domains/rival.org", &Value::Null).await.empty();
+    let file = format!("{}domains = [{{ host = 'rival.org' }}]", BLOG.replace("info", "debug"));
+    developer.post("/projects", request(&file)).await.json::<Applied>();
+
+    assert_eq!(wait_until_ended(&developer).await.state, OperationState::Failed);
+    assert_eq!(developer.post("/project-plans", request(BLOG)).await.json::<Plan>().changes, []);
+}
+
+#[tokio::test]
+async fn a_deleted_project_returns_with_its_secrets_when_its_app_is_undeleted() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    apply(&admin, request(BLOG)).await;
+    let id = id_of(&admin.get("/apps/blog-web").await);
+
+    admin.delete("/projects/blog").await.empty();
+    admin.get("/projects/blog").await.says(404, "no project blog");
+    admin.post(&format!("/deleted/{id}"), Value::Null).await.json::<Value>();
+    assert_eq!(admin.post("/project-plans", request(BLOG)).await.json::<Plan>().changes, []);
+}
+
+#[tokio::test]
+async fn a_release_that_names_another_apps_volumes_does_not_get_them() {
+    let company = Company::new().await;
+    let controller = &company.controller;
+    let meta = json!({ BORROWED_VOLUMES: "db app data", VOLUME_OWNER: company.other.id });
+    let release = json!({ "app_id": company.shop.id, "artifacts": company.release.artifact_ids, "meta": meta });
+    let path = format!("/apps/shop/formations/{}", id_of(&controller.post("/releases", &release).await));
+    controller.put(&path, &json!({})).await.json::<Value>();
+
+    let expanded: Value = controller.get(&format!("{path}?expand=true")).await.json();
+    assert_eq!(expanded["release"]["meta"], json!({ BORROWED_VOLUMES: "db app data" }));
+}
+
+#[tokio::test]
+async fn a_domain_keeps_its_policy_in_another_app_and_a_renamed_private_app_stays_private() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    apply(&admin, request("apps.old.domains = [{ host = 'blog.org' }]")).await;
+
+    let routes: Vec<Value> = admin.get("/apps/blog-old/routes").await.json();
+    let route = routes.iter().find(|route| route["domain"] == "blog.org").unwrap();
+    let path = format!("/apps/blog-old/route-policies/{}", route["id"].as_str().unwrap());
+    company.controller.put(&path, &json!({ "allowed_networks": ["192.0.2.0/24"] })).await;
+
+    apply(&admin, request("apps.old = {}\napps.new.domains = [{ host = 'blog.org' }]")).await;
+    let policies = admin.get("/apps/blog-new/route-policies").await.json::<Value>().to_string();
+    assert!(policies.contains("192.0.2.0/24"), "{policies}");
+
+    company.controller.put("/apps/blog-old/name", &json!({ "name": "hidden" })).await.json::<Value>();
+    assert_eq!(admin.get("/apps/hidden/routes").await.json::<Value>(), json!([]));
+}

@@ -1,0 +1,181 @@
+//! Turns a request into a plan. It changes nothing.
+
+mod checks;
+mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use flynn_core::auth::Caller;
+use flynn_core::{ApiState, apps};
+use flynn_project_file::slug;
+use flynn_project_plan::{Goal, Work, compare};
+use flynn_project_types::receiver::Remote;
+use flynn_project_types::{Change, ChangeKind, Notice, Plan, PlanRequest};
+use flynn_store::{self as store, Error, Result, invalid};
+use flynn_types::access::Action;
+use flynn_types::error::ApiError;
+use sha2::{Digest as _, Sha256};
+
+use crate::live;
+use crate::table::StoredProject;
+use source::Source;
+
+/// Leaves room for the name of a service in a label of DNS.
+const MAX_NAME_LEN: usize = 40;
+const MAX_VARIABLE_BYTES: usize = 512 << 10;
+
+/// A plan, and everything that its apply needs.
+#[derive(Default)]
+pub(crate) struct Planned {
+    pub(crate) plan: Plan,
+    /// Its members include the existing apps that it takes in.
+    pub(crate) project: StoredProject,
+    pub(crate) goal: Goal,
+    pub(crate) work: BTreeMap<String, Work>,
+    /// The project's variables after the apply.
+    pub(crate) env: BTreeMap<String, String>,
+    /// The commit of the branch from which the files come.
+    pub(crate) remote: Option<Remote>,
+    /// A push alone must not apply this plan.
+    pub(crate) needs_a_person: bool,
+}
+
+pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest) -> Result<Planned> {
+    let mut source = Source::of(api, request).await?;
+    let mut name = request.project.clone();
+    if name.is_empty() {
+        // The file's name for the project decides which variables the file gets.
+        let reading = source.read(api, &slug(&source.default_name)).await?;
+        let is_unreadable =
+            reading.positions.is_empty() && reading.description.name.is_empty() && !reading.needs.is_empty();
+        if is_unreadable {
+            return Ok(Planned { plan: Plan { needs: reading.needs, ..Plan::default() }, ..Planned::default() });
+        }
+        name = slug(if reading.description.name.is_empty() { &source.default_name } else { &reading.description.name });
+    }
+
+    let mut project = find_project(api, caller, &name, &request.team).await?;
+    source.variables = variables(&project, request)?;
+    source.approved = &project.applied.approved | &request.approve;
+    source.has_tls = api.config.auto_tls && store::acme::config(&mut *api.sql().await?).await?.object.enabled;
+    let mut reading =
+        if request.from_branch { source.read_branch(api, &project).await? } else { source.read(api, &name).await? };
+
+    let plan =
+        Plan { project: name, is_new: project.members.is_empty(), needs: reading.needs.clone(), ..Plan::default() };
+    let mut planned = Planned { plan, ..Planned::default() };
+    if !reading.needs.is_empty() {
+        return Ok(planned);
+    }
+
+    if request.from_branch {
+        reading.refusals.extend(project.applied.lost_variables(&reading));
+    }
+    let sql = &mut *api.sql().await?;
+    if reading.refusals.is_empty() {
+        checks::all(api, sql, caller, &mut project, &mut reading, &request.approve).await?;
+    }
+    if reading.refusals.is_empty() {
+        let cluster = live::cluster(api, sql, &project).await?;
+        match Goal::new(&reading, &source.tree.digests, &cluster) {
+            Ok(goal) => {
+                let changes = compare(&goal, &project.applied, &cluster, request.pull);
+                let notes: Vec<Notice> =
+                    changes.notes.iter().map(|(service, text)| reading.about(service, text)).collect();
+                reading.notes.extend(notes);
+                planned.needs_a_person = changes.publishes() || changes.detaches_a_volume();
+                planned.plan.changes = changes.changes;
+                planned.plan.kept = changes.kept;
+                planned.work = changes.work;
+                planned.goal = Goal { approved: still_published(&goal, source.approved), ..goal };
+            }
+            Err(refusal) => reading.refusals.push(refusal),
+        }
+    }
+
+    let has_new_secrets = !reading.generated.is_empty();
+    planned.env = source.variables.into_iter().chain(reading.generated).collect();
+    planned.plan =
+        Plan { refusals: reading.refusals, notes: reading.notes, questions: reading.questions, ..planned.plan };
+    planned.remote = source.remote;
+    planned.project = project;
+    planned.complete(has_new_secrets);
+    Ok(planned)
+}
+
+impl Planned {
+    fn complete(&mut self, has_new_secrets: bool) {
+        let (old, new) = (&self.project.env, &self.env);
+        for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+            let kind = match (old.get(name), new.get(name)) {
+                (old, new) if old == new || !self.plan.refusals.is_empty() => continue,
+                (None, _) => ChangeKind::Add,
+                (_, None) => ChangeKind::Remove,
+                _ => ChangeKind::Change,
+            };
+            self.plan.changes.push(Change { kind, setting: format!("variable {name}"), ..Change::default() });
+        }
+
+        for (service, _) in self.work.iter().filter(|(_, work)| work.builds && self.remote.is_none()) {
+            let build = self.goal.description.apps[service].build.as_ref();
+            self.plan.uploads.extend(build.filter(|build| build.git.is_empty()).map(|build| build.folder.clone()));
+        }
+
+        // The apply generates other secrets than its plan did, and a detail such as the digest of a build may depend on them.
+        let mut changes = self.plan.changes.clone();
+        if has_new_secrets {
+            changes.iter_mut().for_each(|change| change.detail.clear());
+        }
+
+        // A person who approves one commit has not approved the next one.
+        let commit = self.remote.as_ref().map(|remote| &remote.reference);
+        self.plan.digest = format!("{:x}", Sha256::digest(serde_json::json!((changes, commit)).to_string()));
+    }
+}
+
+/// Returns the project with this name, or a new one that is not stored yet.
+async fn find_project(api: &ApiState, caller: &Caller, name: &str, team: &str) -> Result<StoredProject> {
+    if name.is_empty() || name.len() > MAX_NAME_LEN || slug(name) != name {
+        let rule = format!("up to {MAX_NAME_LEN} lower-case letters, digits and dashes");
+        return Err(invalid("", format!("the project needs a name of {rule}: choose one with --project")));
+    }
+
+    let sql = &mut *api.sql().await?;
+    let Some(project) = StoredProject::find(sql, name).await? else {
+        let team = apps::team_for_new_app(sql, caller, team.to_owned()).await?;
+        return Ok(StoredProject { id: uuid::Uuid::new_v4(), name: name.to_owned(), team, ..StoredProject::default() });
+    };
+
+    let taken = ApiError::conflict(format!("the project {name} belongs to others: choose another name with --project"));
+    match project.require(sql, caller, Action::Deploy).await {
+        Err(Error::Concealed) => Err(taken.into()),
+        Ok(()) if !team.is_empty() && team != project.team => {
+            Err(ApiError::conflict(format!("the project {name} belongs to the team {}", project.team)).into())
+        }
+        allowed => allowed.map(|()| project),
+    }
+}
+
+fn variables(project: &StoredProject, request: &PlanRequest) -> Result<BTreeMap<String, String>> {
+    let mut variables = project.env.clone();
+    for name in &request.unset {
+        variables.remove(name);
+    }
+    variables.extend(request.env.clone());
+
+    if variables.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > MAX_VARIABLE_BYTES {
+        return Err(invalid("", format!("the variables of a project may have {} KB", MAX_VARIABLE_BYTES >> 10)));
+    }
+    Ok(variables)
+}
+
+/// An approval ends when its port leaves the file, so that a later push cannot use it.
+fn still_published(goal: &Goal, mut approved: BTreeSet<String>) -> BTreeSet<String> {
+    let mut published = BTreeSet::new();
+    for (service, app) in &goal.description.apps {
+        let ports = app.processes.values().filter_map(|process| process.port).chain(app.tcp_ports.iter().copied());
+        published.extend(ports.map(|port| format!("{service}:{port}")));
+    }
+    approved.retain(|id| published.contains(id));
+    approved
+}

@@ -1,0 +1,109 @@
+//! The files of a plan: those of the request, of a template, or of a branch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use flynn_core::ApiState;
+use flynn_project_file::{Input, Reading};
+use flynn_project_types::receiver::{Fetch, Remote};
+use flynn_project_types::{MAX_ROUNDS, PlanRequest, SourceTree};
+use flynn_store::{Result, invalid};
+use flynn_types::error::ApiError;
+use sqlx::types::Json;
+
+use crate::fetch;
+use crate::table::StoredProject;
+
+#[derive(Clone, Default)]
+pub(super) struct Source {
+    pub(super) tree: SourceTree,
+    files: Vec<String>,
+    folder: String,
+    pub(super) default_name: String,
+    pub(super) variables: BTreeMap<String, String>,
+    pub(super) approved: BTreeSet<String>,
+    pub(super) has_tls: bool,
+    pub(super) remote: Option<Remote>,
+}
+
+impl Source {
+    pub(super) async fn of(api: &ApiState, request: &PlanRequest) -> Result<Self> {
+        let PlanRequest { tree, files, folder, default_name, template, env: variables, .. } = request.clone();
+        if request.from_branch && request.project.is_empty() {
+            return Err(invalid("", "name the project whose branch to apply"));
+        }
+        if template.is_empty() {
+            return Ok(Self { tree, files, folder, default_name, variables, ..Self::default() });
+        }
+
+        let (catalogue, name) = template.split_once('/').unwrap_or(("", &template));
+        let select = sqlx::query_as(
+            "SELECT c.name, source FROM templates t JOIN catalogues c ON c.id = catalogue_id
+             WHERE t.name = $2 AND $1 IN ('', c.name) ORDER BY 1",
+        );
+        let found: Vec<(String, Json<SourceTree>)> =
+            select.bind(catalogue).bind(name).fetch_all(&mut *api.sql().await?).await?;
+        match &found[..] {
+            [] => {
+                Err(ApiError::object_not_found(format!("there is no template {template}: `flynn template` lists all"))
+                    .into())
+            }
+            [(_, tree)] => {
+                Ok(Self { tree: tree.0.clone(), default_name: name.to_owned(), variables, ..Self::default() })
+            }
+            [(one, _), (other, _), ..] => {
+                Err(invalid("", format!("choose a catalogue: {one}/{name} or {other}/{name}")))
+            }
+        }
+    }
+
+    /// A large file takes too long for a thread that serves requests.
+    pub(super) async fn read(&self, api: &ApiState, project: &str) -> Result<Reading> {
+        let (source, project, domain) = (self.clone(), project.to_owned(), api.config.default_route_domain.clone());
+        let reading = flynn_tasks::blocking(move || {
+            let Self { tree, files, folder, variables, approved, has_tls, .. } = &source;
+            let (project, domain, has_tls) = (project.as_str(), domain.as_str(), *has_tls);
+            flynn_project_file::read(&Input {
+                tree,
+                files,
+                folder,
+                project,
+                domain,
+                has_tls,
+                variables,
+                approved,
+                seed: rand::random(),
+            })
+        });
+        Ok(reading.await?)
+    }
+
+    /// Plays the client's part: it fetches the files that each reading needs, all from one commit.
+    pub(super) async fn read_branch(&mut self, api: &ApiState, project: &StoredProject) -> Result<Reading> {
+        let (Some(branch), Some(member)) = (project.branch.clone(), project.members.values().next()) else {
+            return Err(invalid("", "the project follows no branch: see `flynn project follow`"));
+        };
+        (self.tree, self.files, self.folder) = (SourceTree::default(), branch.files, String::new());
+
+        // A tag must not stand in for the branch, because the branch's protection does not cover tags.
+        let remote = Remote {
+            url: branch.url,
+            reference: format!("refs/heads/{}", branch.branch),
+            private_key: branch.private_key,
+        };
+        let mut request = Fetch { remote, app: Some(member.owned.app.id.clone()), ..Fetch::default() };
+        for _ in 0..MAX_ROUNDS {
+            let reading = self.read(api, &project.name).await?;
+            if reading.needs.is_empty() {
+                self.remote = Some(request.remote);
+                return Ok(reading);
+            }
+
+            request.needs = reading.needs;
+            let fetched = fetch::files(api, &request).await?;
+            request.remote.reference = fetched.commit;
+            self.tree.entries.extend(fetched.tree.entries);
+            self.tree.digests.extend(fetched.tree.digests);
+        }
+        Err(invalid("", "the project's files refer to each other too deeply"))
+    }
+}

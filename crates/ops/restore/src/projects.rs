@@ -1,0 +1,69 @@
+//! Puts restored apps back into their projects.
+
+use std::collections::BTreeMap;
+
+use flynn_controller_client::{Client, ClientError};
+use serde_json::Value;
+
+/// A saved app's place in its project, as the rows of the backup's controller.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Membership {
+    pub(crate) name: String,
+    /// How many apps the project has in the backup.
+    size: usize,
+    project: std::sync::Arc<Value>,
+    member: Value,
+}
+
+async fn rows(client: &Client, table: &str) -> Result<Vec<Value>, ClientError> {
+    let mut all: Vec<Value> = Vec::new();
+    loop {
+        let page = client.access_records(table, all.last().and_then(|row| row["id"].as_str())).await?;
+        if page.is_empty() {
+            return Ok(all);
+        }
+        all.extend(page);
+    }
+}
+
+/// Returns the memberships by the ids of their apps.
+pub(crate) async fn read(backup: &Client) -> Result<BTreeMap<String, Membership>, ClientError> {
+    let members = rows(backup, "project_apps").await?;
+    let mut memberships = BTreeMap::new();
+    for project in rows(backup, "projects").await?.into_iter().map(std::sync::Arc::new) {
+        let own: Vec<_> = members.iter().filter(|member| member["project_id"] == project["id"]).collect();
+        for member in &own {
+            let [id, name] = [&member["id"], &project["name"]].map(|text| text.as_str().unwrap_or_default().to_owned());
+            memberships
+                .insert(id, Membership { name, size: own.len(), project: project.clone(), member: (*member).clone() });
+        }
+    }
+    Ok(memberships)
+}
+
+impl Membership {
+    /// Creates the project unless it exists, and adds the app. Its jobs need that to start.
+    pub(crate) async fn join(&self, cluster: &Client, app_id: &str) -> Result<(), ClientError> {
+        cluster.add_access_records("projects", &[self.project_row(cluster, app_id).await?]).await?;
+        let mut member = self.member.clone();
+        member["id"] = app_id.into();
+        cluster.add_access_records("project_apps", &[member]).await
+    }
+
+    /// Gives the project its saved variables and description, if all of its apps were restored.
+    pub(crate) async fn finish(&self, cluster: &Client, app_id: &str, restored_apps: usize) -> Result<(), ClientError> {
+        if restored_apps < self.size {
+            return Ok(());
+        }
+        let mut project = self.project_row(cluster, app_id).await?;
+        project["replaces"] = true.into();
+        cluster.add_access_records("projects", &[project]).await
+    }
+
+    /// The team may have another name in this cluster.
+    async fn project_row(&self, cluster: &Client, app_id: &str) -> Result<Value, ClientError> {
+        let mut project = Value::clone(&self.project);
+        project["team"] = cluster.app_access(app_id).await?.team.into();
+        Ok(project)
+    }
+}

@@ -1,0 +1,2 @@
+CREATE TABLE IF NOT EXISTS runs (at timestamptz DEFAULT now());
+INSERT INTO runs DEFAULT VALUES;

@@ -1,0 +1,7 @@
+ARG REGISTRY
+FROM ${REGISTRY}/postgres AS production
+COPY serve /serve
+CMD ["sh", "/serve"]
+
+FROM production AS development
+CMD ["sh", "-c", "exit 1"]
