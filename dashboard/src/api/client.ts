@@ -17,6 +17,9 @@ export function revealing(variable: string) {
   return { "Flynn-Secrets": `only=${variable}` };
 }
 
+/** The headers of a request that reveals all of its variables. */
+export const REVEALING_ALL = { "Flynn-Secrets": "all" };
+
 /** The same endpoints as cached queries. */
 export const { useQuery: useApi, queryOptions: apiQuery } = createQueryClient(api);
 

@@ -12,7 +12,7 @@ import { Time } from "../ui/Time";
 import "./overview.css";
 
 /** Progress causes no events. */
-const ACTIVE_POLL_INTERVAL_MS = 1000;
+export const ACTIVE_POLL_INTERVAL_MS = 1000;
 /** Older operations are shown only while they are unfinished. `flynn operation` lists all. */
 const SHOWN_OPERATIONS = 3;
 
@@ -64,7 +64,19 @@ export function Operations({ kind }: { kind?: string }) {
   );
 }
 
-export function OperationRow({ operation }: { operation: Operation }) {
+export function OperationBadge({ state }: { state: OperationState }) {
+  return <Badge tone={TONES[state]}>{capitalize(state)}</Badge>;
+}
+
+interface RowProps {
+  operation: Operation;
+  /** Keeps the steps after the operation has ended. */
+  alwaysShowsSteps?: boolean;
+  /** Omits the button that cancels, which needs the operation's app in `AppContext`. */
+  isReadOnly?: boolean;
+}
+
+export function OperationRow({ operation, alwaysShowsSteps = false, isReadOnly = false }: RowProps) {
   const { description, state, author, created_at, error, messages } = operation;
 
   return (
@@ -73,16 +85,16 @@ export function OperationRow({ operation }: { operation: Operation }) {
         <div className="grow">
           <span className="inline wrap" role="status">
             <strong>{description}</strong>
-            <Badge tone={TONES[state]}>{capitalize(state)}</Badge>
+            <OperationBadge state={state} />
           </span>
           <div className="hint">
             Started <Time value={created_at} />
             {author && ` by ${author}`}
           </div>
         </div>
-        {state === "running" && <CancelOperation operation={operation} />}
+        {state === "running" && !isReadOnly && <CancelOperation operation={operation} />}
       </div>
-      {isActive(operation) && <Steps operation={operation} />}
+      {(alwaysShowsSteps || isActive(operation)) && <Steps operation={operation} />}
       {[error, ...messages].filter(Boolean).map((text) => (
         <p key={text}>
           <Advice text={text} />

@@ -13,6 +13,14 @@ import { PEOPLE_PLACES, PLATFORM_PLACES } from "./places";
 
 const SHORTCUT = navigator.userAgent.includes("Mac") ? "⌘ K" : "Ctrl K";
 
+/** The entries that stand for areas without an entry of their own. */
+const PARENT_PLACES: Record<string, string> = {
+  apps: "/",
+  new: "/",
+  "new-project": "/projects",
+  templates: "/projects",
+};
+
 /** The main navigation. On a phone it is a bar with a menu. */
 export function Sidebar({ onSearch }: { onSearch: () => void }) {
   const user = useUser();
@@ -80,7 +88,7 @@ export function Sidebar({ onSearch }: { onSearch: () => void }) {
 
 function Places({ places }: { places: typeof PLATFORM_PLACES }) {
   const area = useLocation().pathname.split("/")[1] ?? "";
-  const current = ["apps", "new"].includes(area) ? "/" : `/${area}`;
+  const current = PARENT_PLACES[area] ?? `/${area}`;
 
   return (
     <div className="nav-group">

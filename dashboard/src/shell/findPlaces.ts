@@ -21,6 +21,8 @@ export function findPlaces(search: string, apps: string[], teams: string[], curr
     ...(currentApp ? pagesOf(currentApp) : []),
     ...PLATFORM_PLACES,
     { path: "/new", label: "New app", keywords: "create deploy" },
+    { path: "/new-project", label: "New project", keywords: "create compose" },
+    { path: "/templates", label: "Templates", keywords: "install software" },
     ...PEOPLE_PLACES,
     { path: "/account", label: "Account", keywords: "password second factor" },
     ...apps.map((name) => ({ path: appPath({ name }), label: name, context: "App" })),

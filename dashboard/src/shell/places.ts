@@ -1,9 +1,10 @@
 // The places that the navigation and the search offer.
 
-import { Bell, Boxes, KeyRound, LayoutGrid, ScrollText, Server, SquareTerminal, Users } from "lucide-react";
+import { Bell, Boxes, KeyRound, Layers, LayoutGrid, ScrollText, Server, SquareTerminal, Users } from "lucide-react";
 
 export const PLATFORM_PLACES = [
   { path: "/", label: "Apps", icon: LayoutGrid },
+  { path: "/projects", label: "Projects", icon: Layers },
   { path: "/cluster", label: "Cluster", icon: Server },
   { path: "/client", label: "Command line", icon: SquareTerminal },
 ];
@@ -48,6 +49,10 @@ export const APP_SETTINGS = [
 
 export function appPath(app: { name: string }, path = ""): string {
   return `/apps/${encodeURIComponent(app.name)}${path}`;
+}
+
+export function projectPath(project: { name: string }, path = ""): string {
+  return `/projects/${encodeURIComponent(project.name)}${path}`;
 }
 
 export function hostPath(id: string): string {

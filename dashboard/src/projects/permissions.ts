@@ -1,0 +1,10 @@
+import { whyNot } from "../api/permissions";
+import type { Action, Project } from "../api/types";
+
+/** An action on a project needs the right for all of its apps. The API reports only these three rights. */
+export function whyNotInProject(
+  project: Project,
+  action: Extract<Action, "deploy" | "reveal" | "delete">,
+): string | undefined {
+  return project.apps.map(({ summary }) => whyNot(summary, action)).find(Boolean);
+}
