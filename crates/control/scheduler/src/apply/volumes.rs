@@ -75,6 +75,9 @@ impl World {
                 }
                 created
             });
+            if let Some(path) = self.volumes.find(&mount.id).filter(|_| created).map(|volume| volume.path.clone()) {
+                self.mark_borrowers(&path);
+            }
             if self.volumes.hold(&mount.id, uuid) || created {
                 self.touch_volume(&mount.id);
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use flynn_types::controller::Release;
+use flynn_types::controller::{Release, VolumeState};
 use flynn_types::id::AppId;
 use flynn_types::project::{BORROWED_VOLUMES, NAMED_VOLUMES, VOLUME_OWNER};
 
@@ -34,7 +34,7 @@ impl World {
             let own = all.filter(|volume| volume.is_reusable() && volume.number == Some(1));
             let newest = own.max_by_key(|volume| (volume.created_at.is_none(), volume.created_at));
 
-            match newest.filter(|volume| volume.created_at.is_some()) {
+            match newest.filter(|volume| volume.state != VolumeState::Pending) {
                 Some(volume) if volumes.iter().all(|other| other.host == volume.host) => volumes.push(volume),
                 _ => return Err(Reason::SharedVolume { name: name.to_owned(), owner: owner.to_owned() }),
             }
