@@ -107,6 +107,8 @@ pub(super) async fn send<T: DeserializeOwned>(
     path: &str,
     body: &impl Serialize,
 ) -> Result<T, Failure> {
+    // A cluster that does not answer at all is reported after the usual time.
+    controller.http().send(Method::GET, "/catalogues").await.map_err(explain)?;
     controller.http().clone().with_timeout(REQUEST_TIMEOUT).send_json(method, path, body).await.map_err(explain)
 }
 
