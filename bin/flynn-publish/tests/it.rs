@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use flynn_release::{Repository, Source, Trust};
+use flynn_test_support::checkout;
 
 /// Prints the stable channel's version as the reference implementation finds it.
 const REFERENCE_CLIENT: &str = r#"
@@ -39,7 +40,10 @@ impl Maintainer {
         let functions = r#"publish() { "$0" --keys keys "$@"; }
             add() { publish add --repository repository --programs programs --images images --output output --version "$@"; }"#;
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("{functions}\n{line}"), env!("CARGO_BIN_EXE_flynn-publish")]).current_dir(&self.0);
+        shell
+            .args(["-ec", &format!("{functions}\n{line}")])
+            .arg(checkout::program("flynn-publish"))
+            .current_dir(&self.0);
         let output = shell
             .env("CLIENT", REFERENCE_CLIENT)
             .env("PYTHONPATH", flynn_test_support::install::tuf())

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use flynn_pebble::{Options, Pebble};
+use flynn_test_support::checkout;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const DOMAIN: &str = "shop.example.com";
@@ -44,7 +45,7 @@ impl AcmeSetup {
     }
 
     fn router(&self) -> Program {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+        let mut command = Command::new(checkout::program("flynn-system"));
         command.arg("router").arg("--routes").arg(self.folder.path().join("routes.json")).env_clear();
         command.env("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=").env("LISTEN_IP", "127.0.0.1");
         command.args(["--http-port", &self.ports[0].to_string(), "--https-port", &self.ports[1].to_string()]);

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use flynn_test_buckets::{Bucket, CloudProvider};
 use flynn_test_postgres::Database;
+use flynn_test_support::checkout;
 
 /// New contents go to `backend`. One of the backends is a directory.
 fn command(database: &Database, backend: &str, folder: &Path) -> Command {
     let options = database.options();
     let socket = options.get_socket().expect("a folder").to_str().expect("a path of ours");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+    let mut command = Command::new(checkout::program("flynn-system"));
     command.arg("blobstore").env_clear();
     command.envs([("PGHOST", socket), ("PGUSER", "flynn"), ("BACKEND", "local"), ("DEFAULT_BACKEND", backend)]);
     command.env("PGDATABASE", options.get_database().expect("a name")).env("LOCAL_PATH", folder);
@@ -165,7 +166,7 @@ async fn a_bucket_of_google_needs_no_key_on_a_machine_with_a_service_account() {
 
 #[test]
 fn invalid_commands_are_reported() {
-    let output = Command::new(env!("CARGO_BIN_EXE_flynn-system")).args(["blobstore", "copy", "--all"]).output();
+    let output = Command::new(checkout::program("flynn-system")).args(["blobstore", "copy", "--all"]).output();
     let output = output.expect("start flynn-system");
     let reported = String::from_utf8_lossy(&output.stderr);
     let message = "error: copy is not a flynn-blobstore command. See 'flynn-blobstore help'\n";
@@ -181,7 +182,7 @@ fn invalid_variables_are_reported() {
         ("BACKEND", "s3", "the backend s3 needs bucket"),
         ("DEFAULT_BACKEND", "x", "unknown default backend \"x\""),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_flynn-system"))
+        let output = Command::new(checkout::program("flynn-system"))
             .arg("blobstore")
             .env_clear()
             .env("PGHOST", "/nowhere")

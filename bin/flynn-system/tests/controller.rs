@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use flynn_test_postgres::Database;
+use flynn_test_support::checkout;
 
 /// Killed on drop.
 struct Program(Child);
@@ -30,7 +31,7 @@ impl Program {
 fn controller(database: &Database, port: u16) -> Program {
     let options = database.options();
     let socket = options.get_socket().expect("a folder").to_str().expect("a path of ours");
-    let started = Command::new(env!("CARGO_BIN_EXE_flynn-system"))
+    let started = Command::new(checkout::program("flynn-system"))
         .arg("controller")
         .env_clear()
         .envs([("AUTH_KEY", "key"), ("PGHOST", socket), ("PGUSER", "flynn")])
@@ -99,7 +100,7 @@ async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
     let ports = [http, flynn_test_support::port::reserve()].map(|port| port.to_string());
     let [http_port, https_port] = &ports;
     let start = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+        let mut command = Command::new(checkout::program("flynn-system"));
         command.args(["router", "-http-port", http_port, &format!("-https-port={https_port}")]);
         command.args(["-tcp-range-start", "3000", "-tcp-range-end", "3500"]).env_clear();
         command.envs([("CONTROLLER_URL", &*url), ("CONTROLLER_KEY", "key"), ("LISTEN_IP", "127.0.0.1")]);
@@ -128,7 +129,7 @@ async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
 
 #[test]
 fn a_router_that_waits_for_a_controller_exits_on_a_signal() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+    let mut command = Command::new(checkout::program("flynn-system"));
     command.arg("router").env_clear().stderr(Stdio::piped());
     command.envs([("CONTROLLER_URL", "http://127.0.0.1:1"), ("CONTROLLER_KEY", "key")]);
     command.env("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=");
@@ -145,7 +146,7 @@ fn errors_name_their_variable() {
         [("AUTH_KEY", ""), ("NAME_SEED", "xyz"), ("ACCESS_TOKEN_KEY", "x"), ("PORT", "x"), ("PGHOST", "")]
     {
         let right = [("AUTH_KEY", "key"), ("PGHOST", "/nowhere")];
-        let output = Command::new(env!("CARGO_BIN_EXE_flynn-system"))
+        let output = Command::new(checkout::program("flynn-system"))
             .arg("controller")
             .env_clear()
             .envs(right)

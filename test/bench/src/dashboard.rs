@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime};
 
 use flynn_harness::{ClusterOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
+use flynn_test_support::checkout;
 use flynn_types::controller::App;
 use flynn_types::metrics::{Kind, Sample, SeriesKey, SeriesSet};
 use http::Method;
@@ -15,7 +16,7 @@ use crate::table::{Series, Table};
 
 const APPS: usize = 500;
 const JOBS_PER_APP: usize = 4;
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/e2e/measure");
+const SCRIPT: &str = "dashboard/e2e/measure";
 const WEEK: i64 = 7 * 86_400;
 
 /// Writes in bursts, because a host drops the output of a job that stays far ahead of it.
@@ -75,7 +76,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 }
 
 fn measure_browser(user: &User<'_>, link: &str, table: &mut Table) -> anyhow::Result<()> {
-    let output = user.browser_script(SCRIPT, link)?.output()?;
+    let output = user.browser_script(&checkout::path(SCRIPT).to_string_lossy(), link)?.output()?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
     let samples: BTreeMap<String, Vec<f64>> = serde_json::from_slice(&output.stdout)?;

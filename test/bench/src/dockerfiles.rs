@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{Platform, User};
+use flynn_test_support::checkout;
 
 use crate::fixture;
 use crate::site::{Site, build_seconds};
@@ -35,7 +36,6 @@ EXPOSE 8080
 CMD ["httpd", "-f", "-p", "8080", "-h", "/www"]
 "#;
 const INDEX: &str = "/www/index.html";
-const CASES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cases");
 
 /// Runs a command in the root `$1`, with the directory `$2` at `/mnt`. Its mounts end with it.
 const IN_ROOT: &str = r#"root=$1 code=$2; shift 2
@@ -49,14 +49,15 @@ const BUILD: &str = "buildah build --isolation chroot --format docker --layers -
 
 pub(crate) fn measure(table: &mut Table) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let buildah = fixture::unpack(&fixture::image(env!("CARGO_MANIFEST_DIR"), "buildah")?, dir.path())?;
+    let buildah = fixture::unpack(&fixture::image(&checkout::path("test/bench"), "buildah")?, dir.path())?;
     let platform = Platform::up(ClusterOptions::default())?;
     let user = User::at(&platform)?;
     // The first build also stores the builder's layer, so it is repeated.
     for (index, (case, file, expected)) in CASES.into_iter().take(1).chain(CASES).enumerate() {
         let name = format!("case{index}");
         let app = Site::new(&platform, &user, &name)?;
-        app.run(&format!("cp -rT '{CASES_DIR}/{case}' .; cp /bin/busybox .; git add -A; git commit -qm first"))?;
+        let source = checkout::path("test/cases").join(case);
+        app.run(&format!("cp -rT '{}' .; cp /bin/busybox .; git add -A; git commit -qm first", source.display()))?;
         app.run("flynn env set SHOP_TOKEN=s3cret SHOP_COLOUR=blue")?;
         let seconds = app.run("git push flynn main").ok().and_then(|output| build_seconds(&output));
         let page = platform.get(&name, &file[file.rfind('/').unwrap_or(0)..])?.text();
@@ -72,7 +73,7 @@ pub(crate) fn measure(table: &mut Table) -> anyhow::Result<()> {
 /// Rebuilds an image after a change that leaves its first steps in the cache.
 pub(crate) fn rebuild(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
-    let buildah = fixture::unpack(&fixture::image(env!("CARGO_MANIFEST_DIR"), "buildah")?, dir.path())?;
+    let buildah = fixture::unpack(&fixture::image(&checkout::path("test/bench"), "buildah")?, dir.path())?;
     let platform = Platform::up(ClusterOptions::default())?;
     let user = User::at(&platform)?;
     let app = Site::new(&platform, &user, "cached")?;

@@ -8,20 +8,21 @@ use std::time::Duration;
 use anyhow::Context as _;
 use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
 use flynn_host_client::Client;
+use flynn_test_support::checkout;
 use flynn_types::host::{ContainerConfig, Job, Mountspec};
 use flynn_types::id::{HostId, JobId};
 use flynn_types::image::Artifact;
 
 /// The busybox image, built when it is not in the cache.
 pub(crate) fn busybox() -> anyhow::Result<Artifact> {
-    image(concat!(env!("CARGO_MANIFEST_DIR"), "/../../images"), "busybox")
+    image(&checkout::images_dir(), "busybox")
 }
 
 /// An image by its recipe, built when it is not in the cache.
-pub(crate) fn image(recipes: &str, name: &str) -> anyhow::Result<Artifact> {
+pub(crate) fn image(recipes: &Path, name: &str) -> anyhow::Result<Artifact> {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).context("HOME is not set")?;
-    let builder = flynn_image::Builder::new(flynn_image::Config::new(PathBuf::from(recipes), cache.join("flynn")));
+    let builder = flynn_image::Builder::new(flynn_image::Config::new(recipes, cache.join("flynn")));
     Ok(builder.build(name, &flynn_image::Silent)?)
 }
 

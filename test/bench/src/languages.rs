@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use flynn_scenarios::{Platform, User};
+use flynn_test_support::checkout;
 
 use crate::site::{Site, build_seconds};
 use crate::table::{Series, Table};
@@ -39,7 +40,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         for round in 0..rounds.min(MAX_ROUNDS) {
             let name = format!("app{index}-{round}");
             let app = Site::new(&platform, &user, &name)?;
-            app.run(&format!("cp -rT '{}/../../{folder}' .; {AUTHORITIES}", env!("CARGO_MANIFEST_DIR")))?;
+            app.run(&format!("cp -rT '{}' .; {AUTHORITIES}", checkout::path(folder).display()))?;
             app.run("flynn meta set deploy.min_uptime=0")?;
             if index + round == 0 {
                 app.run("[ ! -s ca.crt ] || flynn cluster build-env set --ca-cert ca.crt")?;

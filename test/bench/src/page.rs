@@ -7,12 +7,13 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::Context as _;
+use flynn_test_support::checkout;
 
 use crate::chart;
 use crate::table::Table;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md");
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance-router.svg");
+const PAGE: &str = "docs/performance.md";
+const CHART: &str = "docs/performance-router.svg";
 
 /// The packages of the programs that Flynn is compared with.
 const PEERS: [&str; 7] = ["dnsmasq-base", "git", "haproxy", "nginx", "podman", "runc", "squashfs-tools"];
@@ -34,14 +35,14 @@ const HEADLINES: [(&str, &str, &str); 10] = [
 /// Replaces the section of a benchmark, and updates the summary and the chart.
 pub(crate) fn write(name: &str, rounds: usize, table: &Table) -> anyhow::Result<()> {
     let body = format!("`script/bench --rounds {rounds} {name}` on {}.\n\n{}", hardware()?, table.markdown());
-    let page = fs::read_to_string(PAGE).with_context(|| format!("read {PAGE}"))?;
+    let page = fs::read_to_string(checkout::path(PAGE)).with_context(|| format!("read {PAGE}"))?;
     let page = with_section(&page, name, &body);
     let page = with_section(&page, "summary", &summary(&page)?);
     let page = with_section(&page, "peers", &peer_versions()?);
-    fs::write(PAGE, &page).with_context(|| format!("write {PAGE}"))?;
+    fs::write(checkout::path(PAGE), &page).with_context(|| format!("write {PAGE}"))?;
 
     let svg = chart::draw(&page).context("the page lacks a figure of the router's chart")?;
-    fs::write(CHART, svg).with_context(|| format!("write {CHART}"))
+    fs::write(checkout::path(CHART), svg).with_context(|| format!("write {CHART}"))
 }
 
 /// Returns the page unchanged if it has no section of this name.
@@ -106,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_page_names_every_benchmark() {
-        let page = fs::read_to_string(PAGE).unwrap();
+        let page = fs::read_to_string(checkout::path(PAGE)).unwrap();
         let sized = crate::SIZED.iter().map(|(name, ..)| name);
         for name in crate::ALL.iter().map(|(name, _)| name).chain(sized) {
             let has_section = page.contains(&format!("<!-- begin {name} -->"));
@@ -116,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_committed_summary_shows_the_figures_of_the_page() {
-        let page = fs::read_to_string(PAGE).unwrap();
+        let page = fs::read_to_string(checkout::path(PAGE)).unwrap();
         assert_eq!(with_section(&page, "summary", &summary(&page).unwrap()), page);
     }
 }

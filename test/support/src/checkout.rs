@@ -1,5 +1,5 @@
-//! Finds the checkout's files at run time. A library that used `env!` for this would be compiled again in each checkout, and so
-//! would all tests that use it.
+//! Finds the checkout's files at run time. A crate that used `env!` for this would be compiled again in each checkout, and so
+//! would all crates that use it.
 
 use std::path::PathBuf;
 
@@ -17,4 +17,14 @@ pub fn path(relative: &str) -> PathBuf {
     let working_dir = std::env::current_dir().expect("the working directory exists");
     let root = working_dir.ancestors().find(|dir| dir.join("Cargo.lock").exists());
     root.expect("tests run inside the checkout").join(relative)
+}
+
+/// Returns the path of a program that Cargo has built beside this test.
+///
+/// # Panics
+///
+/// If the test does not lie in a folder of Cargo's, such as `target/debug/deps`.
+pub fn program(name: &str) -> PathBuf {
+    let test = std::env::current_exe().expect("the test has a file");
+    test.ancestors().nth(2).expect("the test lies in a target folder").join(name)
 }

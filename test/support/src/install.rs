@@ -39,10 +39,15 @@ pub fn azurite() -> PathBuf {
     })
 }
 
+/// Returns Flynn's folder in the user's cache.
+pub fn cache_dir() -> PathBuf {
+    let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
+    std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set").join("flynn")
+}
+
 /// Returns a directory in the cache, running `install` if it is missing. Other processes wait for the installation.
 pub fn ensure_installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathBuf {
-    let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
-    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set").join("flynn");
+    let cache = cache_dir();
     let dir = cache.join(name);
     if dir.is_dir() {
         return dir;

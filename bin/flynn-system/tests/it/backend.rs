@@ -2,9 +2,9 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use flynn_test_support::checkout;
 use rustix::process::Signal;
 
 use crate::rig::limit;
@@ -24,8 +24,7 @@ impl Drop for Backend {
 impl Backend {
     /// Starts a backend that responds with this name.
     pub(crate) fn start(name: &str) -> Self {
-        let folder = Path::new(env!("CARGO_BIN_EXE_flynn-system")).parent().expect("programs are in a folder");
-        let program = folder.join("examples/backend");
+        let program = checkout::program("examples/backend");
         let child = Command::new(&program).arg(name).stdout(Stdio::piped()).spawn();
         let mut child = child.unwrap_or_else(|err| panic!("{}: {err}", program.display()));
         let mut line = String::new();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use flynn_pebble::{NameServer, Options, Pebble, TSIG_SECRET};
 use flynn_test_postgres::Database;
+use flynn_test_support::checkout;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -63,7 +64,7 @@ impl Cluster {
     /// Starts the controller and waits until it responds.
     fn controller(&self) -> Program {
         let options = self.database.options();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+        let mut command = Command::new(checkout::program("flynn-system"));
         command.arg("controller").env_clear().envs([("AUTH_KEY", "key"), ("PGUSER", "flynn")]);
         command.env("PGHOST", options.get_socket().expect("a folder"));
         command.env("PGDATABASE", options.get_database().expect("a name"));
@@ -107,7 +108,7 @@ impl Cluster {
         let api = flynn_test_support::port::reserve();
         let cache = self.folder.path().join(name);
         std::fs::create_dir_all(&cache).expect("the folder is ours");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+        let mut command = Command::new(checkout::program("flynn-system"));
         command
             .env_clear()
             .env("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=")

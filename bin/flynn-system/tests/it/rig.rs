@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use flynn_test_support::checkout;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -105,7 +106,7 @@ pub(crate) fn descendants(pid: u32) -> Vec<u32> {
 }
 
 pub(crate) fn command(routes: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
+    let mut command = Command::new(checkout::program("flynn-system"));
     command.args(["router", "--routes"]).arg(routes).args(arguments).env_clear();
     // 32 bytes of 7.
     command.env("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=").env("LISTEN_IP", "127.0.0.1");

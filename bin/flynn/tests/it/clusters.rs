@@ -1,5 +1,6 @@
 //! Clusters behind TLS, as they are added, trusted and used by git.
 
+use flynn_test_support::checkout;
 use serde_json::json;
 
 use crate::rig::{KEY, Rig};
@@ -33,7 +34,7 @@ async fn a_cluster_is_trusted_by_its_pin() {
         ])
     };
     assert_eq!(git("http").trim(), authority.display().to_string());
-    assert_eq!(git("credential").trim(), format!("{} git-credentials", env!("CARGO_BIN_EXE_flynn")));
+    assert_eq!(git("credential").trim(), format!("{} git-credentials", checkout::program("flynn").display()));
 
     home.flynn(&["cluster", "add", "--force", "-p", &tls_proxy.pin, "../prod", &domain, KEY]).await.data();
     assert!(authority.with_file_name(".._prod.pem").exists(), "a name is no path");

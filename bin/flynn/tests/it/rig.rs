@@ -6,6 +6,7 @@ use std::process::Stdio;
 use flynn_controller::{Config, Mode, serve};
 use flynn_http::Client;
 use flynn_test_postgres::Database;
+use flynn_test_support::checkout;
 use flynn_types::controller::{App, Release};
 use flynn_types::image::Artifact;
 use http::Method;
@@ -108,7 +109,7 @@ impl Home {
     }
 
     pub(crate) fn command(&self, words: &[&str]) -> tokio::process::Command {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_flynn"));
+        let mut command = tokio::process::Command::new(checkout::program("flynn"));
         command.args(words).env_clear().env("HOME", self.directory.path()).current_dir(&self.work).kill_on_drop(true);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command

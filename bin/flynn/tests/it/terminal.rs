@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use flynn_test_support::checkout;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
@@ -17,7 +18,7 @@ pub(crate) fn in_terminal(home: &Home, line: &str) -> Command {
 fn shell_in_terminal(home: &Home, line: &str) -> Command {
     let mut script = Command::new("script");
     script.args(["-qec", line, "/dev/null"]).env_clear().env("HOME", home.directory.path());
-    let programs = std::path::Path::new(env!("CARGO_BIN_EXE_flynn")).parent().unwrap();
+    let programs = checkout::program("flynn").parent().unwrap().to_owned();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
     script.env("PATH", path).env("TERM", "xterm").env("SHELL", "/bin/sh");
     script.current_dir(&home.work).stdin(Stdio::null()).kill_on_drop(true);
@@ -144,7 +145,7 @@ async fn shells_complete_commands_and_cluster_objects() {
     let described = rig.flynn(&["completion", "words", "-d", "--", "rel"]).await.data();
     assert_eq!(described, "release\tShow and change the releases of an app\n");
     let bash = "source <(flynn completion bash); COMP_WORDS=(flynn -a shop scale we); COMP_CWORD=4; _flynn; echo ${COMPREPLY[@]}";
-    let directory = std::path::Path::new(env!("CARGO_BIN_EXE_flynn")).parent().unwrap().display().to_string();
+    let directory = checkout::program("flynn").parent().unwrap().display().to_string();
     let mut shell = Command::new("bash");
     shell.args(["-c", bash]).env("HOME", rig.home.directory.path()).env("PATH", format!("{directory}:/usr/bin:/bin"));
     let output = shell.output().await.unwrap();

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
+use flynn_test_support::checkout;
 use serde_json::json;
 
 use crate::rig::{Home, Rig};
@@ -51,7 +52,7 @@ async fn completing_a_cluster_name_in_bash_quotes_it() {
     let script = r#"flynn() { "$0" "$@"; }; eval "$(flynn completion bash)"; COMP_CWORD=2
         for start in P X; do COMP_WORDS=(flynn -c $start); _flynn; echo "${#COMPREPLY[@]} ${COMPREPLY[*]}"; done"#;
     let mut bash = tokio::process::Command::new("bash");
-    bash.args(["-c", script, env!("CARGO_BIN_EXE_flynn")]).env("FLYNNRC", home.config_path());
+    bash.args(["-c", script]).arg(checkout::program("flynn")).env("FLYNNRC", home.config_path());
     let output = bash.output().await.unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "1 Production\\ \\$\\(EU\\)\\ \\*\n0 \n", "{output:?}");
 }

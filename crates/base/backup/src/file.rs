@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     fn sample(release: &str, name: &str) -> std::path::PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../test/released").join(release).join(name)
+        flynn_test_support::checkout::path("test/released").join(release).join(name)
     }
 
     #[test]

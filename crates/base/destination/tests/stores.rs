@@ -1,7 +1,5 @@
 //! A destination in each kind of store.
 
-use std::path::Path;
-
 use flynn_archive::Key;
 use flynn_backup::BackupFile;
 use flynn_destination::{Bucket, names, streams};
@@ -54,7 +52,7 @@ async fn each_store_keeps_only_whole_objects_that_only_their_key_opens() {
 /// Does what `flynn-host bootstrap --from-backup URL` does before its first step.
 #[tokio::test]
 async fn the_good_backup_of_4c84dd0_is_found_and_verified_with_only_its_key() {
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../test/released/4c84dd0");
+    let samples = flynn_test_support::checkout::path("test/released/4c84dd0");
     let store = TestBucket::from_archive("bars", &samples.join("bucket.tar"));
     let key = std::fs::read_to_string(samples.join("backup-key.txt")).unwrap();
     let bucket = open(&store, "s3://bars/production", key);

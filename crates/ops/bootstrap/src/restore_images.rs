@@ -105,7 +105,6 @@ fn needed_stacks(dump: impl Read) -> io::Result<Usage> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
 
     use super::*;
 
@@ -113,7 +112,7 @@ mod tests {
     fn the_backups_of_released_clusters_need_the_images_that_they_ran_on() {
         for (release, expected) in [("c1e8124", ["postgres", "slugrunner-24"]), ("e66fa25", ["postgres", "slugrunner"])]
         {
-            let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../test/released").join(release);
+            let samples = flynn_test_support::checkout::path("test/released").join(release);
             let backup = BackupFile::open(&samples.join("cluster-backup.tar"), None).unwrap();
 
             let images = needed_images(&backup).map_err(|err| crate::error::error_chain(&err)).unwrap();

@@ -1,11 +1,13 @@
 //! `flynn mysql restore` takes the dumps that people have, and loses nothing when it fails.
 
+use flynn_test_support::checkout;
+
 use crate::{APP, Cluster, run_sql, tool};
 
 const NETS: &str = include_str!("../../../../../test/cases/mysql-restore-cut-dump/rows.sql");
 const OLD_TABLE: &str = include_str!("../../../../../test/cases/mysql-collation-after-restore/old.sql");
 const NEW_TABLE: &str = include_str!("../../../../../test/cases/mysql-collation-after-restore/new.sql");
-const OTHER_PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/cases/dumps-of-other-programs");
+const OTHER_PROGRAMS: &str = "test/cases/dumps-of-other-programs";
 
 async fn write_file(cluster: &Cluster, name: &str, text: &str) {
     cluster.shell(&format!("cat >{name} <<'END_OF_FILE'\n{}\nEND_OF_FILE", text.trim_end())).await.unwrap();
@@ -51,7 +53,7 @@ async fn dumps_of_mysql_8_by_mysqldump_and_mydumper_are_restored() {
         SELECT * FROM nn; SELECT MAX(n) FROM a_outer; CALL p; DELETE FROM orders";
 
     for file in ["mysqldump-8.4.sql", "mydumper-0.10.zip"] {
-        cluster.copy_for_shell(&format!("{OTHER_PROGRAMS}/{file}"));
+        cluster.copy_for_shell(&checkout::path(OTHER_PROGRAMS).join(file).to_string_lossy());
         let message = restore(&cluster, "", &format!("cat {file}")).await.expect(file);
 
         assert!(message.contains("The index `low` of `func` is left out"), "{message}");

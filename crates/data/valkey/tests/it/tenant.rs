@@ -96,7 +96,7 @@ async fn a_dump_that_cannot_be_loaded_changes_nothing() {
 #[tokio::test]
 async fn a_dump_of_redis_8_is_restored_unless_it_uses_a_newer_feature() {
     let cluster = Cluster::of_one(&[]).await;
-    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../test/cases/dumps-of-other-programs");
+    let cases = flynn_test_support::checkout::path("test/cases/dumps-of-other-programs").display().to_string();
     cluster.copy_for_shell(&format!("{cases}/redis-8.8.rdb"));
     cluster.copy_for_shell(&format!("{cases}/redis-8.8-expiring-field.rdb"));
 

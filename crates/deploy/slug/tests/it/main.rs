@@ -6,7 +6,7 @@ mod receiver;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use flynn_slug::{BuildDirs, BuildError, build};
@@ -52,7 +52,7 @@ impl Fixture {
     fn dirs(&self) -> BuildDirs {
         let _ = std::fs::remove_dir_all(self.path("job"));
         std::fs::create_dir_all(self.path("job/tmp")).unwrap();
-        let buildpacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../buildpacks");
+        let buildpacks = flynn_test_support::checkout::path("buildpacks");
         // The build user may be unable to read the checkout.
         let copied = Command::new("cp").arg("-rT").arg(buildpacks).arg(self.path("buildpacks")).status().unwrap();
         assert!(copied.success());

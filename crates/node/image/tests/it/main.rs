@@ -12,12 +12,12 @@ use flynn_types::image::Artifact;
 use parking_lot::Mutex;
 
 fn recipes() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../images")
+    flynn_test_support::checkout::path("images")
 }
 
 /// Returns a builder with its own cache. Tests share only the downloaded packages, because their lists are large.
 fn builder(recipes: &Path, cache: &Path) -> Builder {
-    let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    let packages = flynn_test_support::install::cache_dir().join("packages-of-tests");
     fs::create_dir_all(&packages).and_then(|()| fs::create_dir_all(cache)).unwrap();
     let _ = std::os::unix::fs::symlink(packages, cache.join("packages")); // an earlier build may have made it
     Builder::new(Config::new(recipes, cache))
