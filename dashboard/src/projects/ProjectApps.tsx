@@ -20,11 +20,14 @@ export function ProjectApps({ apps }: { apps: ProjectApp[] }) {
           Service: ({ service }) => <strong>{service}</strong>,
           App: ({ summary }) => <Link to={appPath(summary)}>{summary.name}</Link>,
           Health: (app) => <Health app={app} />,
-          Address: ({ summary, tcp_ports }) => (
+          Address: ({ summary, tcp_ports, udp_ports }) => (
             <>
-              {(summary.url !== "" || tcp_ports.length === 0) && <AppAddress url={summary.url} />}
+              {(summary.url !== "" || tcp_ports.length + udp_ports.length === 0) && <AppAddress url={summary.url} />}
               {tcp_ports.map((port) => (
                 <div key={port}>TCP port {port}</div>
+              ))}
+              {udp_ports.map((port) => (
+                <div key={port}>UDP port {port}</div>
               ))}
             </>
           ),

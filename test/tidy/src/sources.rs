@@ -98,6 +98,34 @@ fn nothing_of_one_machine_is_written_down() {
 }
 
 #[test]
+fn crates_compile_to_the_same_code_in_every_checkout() {
+    // These compile within seconds, and no other crate has their code.
+    let exceptions = ["crates/node/image/examples/", "test/support/tests/", "test/tidy/"];
+    let variables = ["CARGO_MANIFEST_DIR", "CARGO_BIN_EXE_", "CARGO_TARGET_TMPDIR"];
+
+    let mut wrong = Vec::new();
+    for (file, text) in texts(".rs") {
+        let has_path = variables.iter().any(|name| text.contains(&format!("env!(\"{name}")));
+        if has_path && !exceptions.iter().any(|folder| file.starts_with(folder)) {
+            wrong.push(file);
+        }
+    }
+    report(
+        "find files with flynn_test_support::checkout, so that other checkouts can reuse the compiled crate:",
+        wrong,
+    );
+}
+
+#[test]
+fn the_controller_has_every_file_of_the_templates() {
+    let module = "crates/control/projects/src/templates.rs";
+    let source = text(module).expect("it is text");
+    let is_missing =
+        |file: &String| file.strip_prefix("templates/").is_some_and(|name| !source.contains(&format!("{name:?}")));
+    report(&format!("add these to {module}:"), files().into_iter().filter(is_missing).collect());
+}
+
+#[test]
 fn names_say_the_idea() {
     let vague = ["utils", "util", "misc", "common", "helpers"];
     let wrong = files().into_iter().filter(|file| {

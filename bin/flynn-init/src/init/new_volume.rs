@@ -1,4 +1,4 @@
-//! Gives an empty named volume the files and the owner that the image has at its path, as Docker does.
+//! Copies the image's files and their owner into an empty named volume at the same path, as Docker does.
 
 use std::fs::{self, File, Metadata};
 use std::io;

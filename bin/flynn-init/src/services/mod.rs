@@ -138,8 +138,14 @@ async fn run(
     };
     let discoverd = Rc::new(Discoverd::new(endpoints));
     let mut tasks = Vec::new();
+    let mut first_port = None;
     for (port, service) in with_service(config) {
         let (up, mut is_up) = watch::channel(service.check.is_none());
+        let is_first_port_up = first_port.get_or_insert_with(|| is_up.clone());
+        // No check can tell whether a program reads a UDP port, so such a port is up when the job's first port is.
+        if port.proto == "udp" && service.check.is_none() {
+            is_up = is_first_port_up.clone();
+        }
         if let Some(health) = &health {
             is_up = both(is_up, health.clone());
         }

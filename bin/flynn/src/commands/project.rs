@@ -34,7 +34,8 @@ List and manage projects, which `flynn apply` creates
 what runs today, also for an app without a project. `wait` follows the newest apply, and `cancel`
 undoes a running one. After `follow`, each push to a branch applies its file.
 
-Without a name, the commands take your only project, or the one that is named like this folder.
+Without a name, the commands take your only project, or that of the app in `-a`. All but `cancel`
+also take the project that is named like this folder.
 
 Options:
   --json             as JSON
@@ -52,8 +53,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let [command] = arguments.command()[..] else { return list(&controller, arguments.has("--json")).await };
     let name = &match arguments.value("<project>") {
         Some(name) => name.to_owned(),
-        None if context.has_app_option() => context.app()?.to_owned(),
-        None => default_name(&controller).await?,
+        None if context.has_app_option() && command == "export" => context.app()?.to_owned(),
+        None => default_name(context, &controller, command).await?,
     };
 
     let path = path(name);
@@ -112,10 +113,20 @@ pub(super) async fn send<T: DeserializeOwned>(
     controller.http().clone().with_timeout(REQUEST_TIMEOUT).send_json(method, path, body).await.map_err(explain)
 }
 
-async fn default_name(controller: &Client) -> Result<String, Failure> {
+async fn default_name(context: &Context, controller: &Client, command: &str) -> Result<String, Failure> {
     let projects: Vec<Project> = get(controller, "/projects").await?;
     let folder = std::env::current_dir()?;
-    let found = projects.iter().find(|project| projects.len() == 1 || folder.ends_with(&project.name));
+
+    let found = if context.has_app_option() {
+        let name = context.app()?;
+        projects.iter().find(|project| project.apps.iter().any(|app| app.summary.name == name))
+    } else if let [only] = &projects[..] {
+        Some(only)
+    } else {
+        // The folder's file may name another project, so this is too uncertain for a change.
+        let found = projects.iter().find(|project| command != "cancel" && folder.ends_with(&project.name));
+        found.inspect(|project| output::message(&format!("Using the project {}, like this folder.", project.name)))
+    };
     Ok(found.ok_or_else(|| Failure::new("name a project").hint("`flynn project` lists all"))?.name.clone())
 }
 
@@ -137,8 +148,9 @@ fn show(project: &Project) -> Result<(), Failure> {
     let mut table = Table::with_header(["NAME", "APP", "STATE", "ADDRESS"]);
     for app in &project.apps {
         let state = if app.runs_once { "runs once" } else { app.summary.health.as_str() };
-        let ports = app.tcp_ports.iter().map(|port| format!(" tcp:{port}"));
-        let address: String = std::iter::once(app.summary.url.clone()).chain(ports).collect();
+        let tcp = app.tcp_ports.iter().map(|port| format!(" tcp:{port}"));
+        let udp = app.udp_ports.iter().map(|port| format!(" udp:{port}"));
+        let address: String = std::iter::once(app.summary.url.clone()).chain(tcp).chain(udp).collect();
         table.row([app.service.as_str(), &app.summary.name, state, address.trim()].map(Cell::from));
     }
     table.print()?;

@@ -25,6 +25,7 @@ pub(super) const HELP: &str = "usage: flynn route [--json]
          [--compress] <domain>
        flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]
          [--proxy-protocol <version>]
+       flynn route add udp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]
        flynn route update <id> [-s <service>] [-c <tls-cert>] [-k <tls-key>]
          [--certificate <file>] [--key <file>] [--auto-tls] [--no-auto-tls] [--sticky] [--no-sticky]
          [--leader] [--no-leader] [--disable-keep-alives] [--enable-keep-alives]
@@ -94,7 +95,8 @@ pub(super) fn id(route: &Route) -> String {
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     match arguments.command()[..] {
         ["add", "http"] => add_http(context, arguments).await,
-        ["add", "tcp"] => add_tcp(context, arguments).await,
+        ["add", "tcp"] => add_port(context, arguments, "").await,
+        ["add", "udp"] => add_port(context, arguments, Route::UDP).await,
         ["update"] => update(context, arguments).await,
         ["show"] => show(context, arguments.value("<id>").unwrap_or_default()).await,
         ["log", state] => log_requests(context, state == "on").await,
@@ -135,6 +137,7 @@ async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
 fn external(route: &Route, is_terminal: bool) -> String {
     let port = if route.port == 0 { String::new() } else { format!(":{}", route.port) };
     match route.kind {
+        RouteKind::Tcp if route.is_udp() => format!("udp{port}"),
         RouteKind::Tcp => format!("tcp{port}"),
         RouteKind::Http => {
             let scheme = if tls(route) == "none" { "http" } else { "https" };
@@ -222,11 +225,12 @@ async fn require_acme(controller: &Client) -> Result<(), Failure> {
     Err(failure.hint("an operator enables it; until then, bring a certificate with --tls-cert and --tls-key"))
 }
 
-async fn add_tcp(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+async fn add_port(context: &Context, arguments: &Arguments, proxy_protocol: &str) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
     let mut route = Route {
         kind: RouteKind::Tcp,
+        proxy_protocol: proxy_protocol.to_owned(),
         service: service(&controller, app, arguments).await?,
         port: port(arguments)?,
         leader: arguments.has("--leader"),
@@ -239,7 +243,8 @@ async fn add_tcp(context: &Context, arguments: &Arguments) -> Result<(), Failure
 }
 
 fn print_tcp(route: &Route) -> Result<(), Failure> {
-    output::print_line(&format!("tcp/{} listening on port {}", route.id, route.port))
+    let protocol = if route.is_udp() { "UDP " } else { "" };
+    output::print_line(&format!("tcp/{} listening on {protocol}port {}", route.id, route.port))
 }
 
 /// Kind and id of `http/<id>` or `tcp/<id>`, or of the one route with this domain.

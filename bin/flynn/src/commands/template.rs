@@ -67,9 +67,6 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 
 async fn list(controller: &Client, word: &str, as_json: bool) -> Result<(), Failure> {
     let mut templates: Vec<Template> = get(controller, "/templates").await?;
-    if templates.is_empty() {
-        output::message("There are no templates yet. An administrator adds some with `flynn template catalogue add`.");
-    }
     templates.retain(|it| format!("{} {}", it.name, it.description).to_lowercase().contains(&word.to_lowercase()));
     if as_json {
         return output::print_json(&templates);

@@ -13,8 +13,8 @@ use crate::units;
 const MAX_APPS: usize = 100;
 /// A label in DNS.
 const MAX_NAME_LEN: usize = 63;
-/// A shorter value could occur in a command by chance.
-const MIN_SECRET_LEN: usize = 8;
+/// Only secrets of this length are searched for in other texts, where a shorter one could occur by chance.
+pub const MIN_SECRET_LEN: usize = 8;
 const MAX_ALIASES: usize = 10;
 const MAX_ADDRESSES: usize = 50;
 const MAX_SCHEDULES: usize = 100;
@@ -114,7 +114,7 @@ fn check_app(description: &Description, name: &str, app: &AppSpec) -> Result<(),
     require!(app.app.len() <= MAX_NAME_LEN, "the app {} needs a name of at most {MAX_NAME_LEN} characters", app.app);
     require!(app.aliases.len() <= MAX_ALIASES, "it has more than {MAX_ALIASES} further names");
     require!(
-        app.domains.len() + app.tcp_ports.len() <= MAX_ADDRESSES,
+        app.domains.len() + app.tcp_ports.len() + app.udp_ports.len() <= MAX_ADDRESSES,
         "it has more than {MAX_ADDRESSES} domains and ports"
     );
     require!(app.schedules.len() <= MAX_SCHEDULES, "it has more than {MAX_SCHEDULES} schedules");
@@ -130,7 +130,10 @@ fn check_app(description: &Description, name: &str, app: &AppSpec) -> Result<(),
         !app.run_once || (app.has_source() && app.processes.len() <= 1),
         "to run once, it needs code and one process type"
     );
-    require!(!app.run_once || (!app.public && app.tcp_ports.is_empty()), "it runs once, so it cannot have an address");
+    require!(
+        !app.run_once || (!app.public && app.tcp_ports.is_empty() && app.udp_ports.is_empty()),
+        "it runs once, so it cannot have an address"
+    );
 
     for other in &app.depends_on {
         require!(description.apps.contains_key(other), "it depends on {other}, which the file does not have");

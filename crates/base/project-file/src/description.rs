@@ -84,6 +84,8 @@ pub struct AppSpec {
     pub domains: Vec<Domain>,
     /// Ports of the app that get a TCP route.
     pub tcp_ports: BTreeSet<u16>,
+    /// Ports of the app that get a UDP route.
+    pub udp_ports: BTreeSet<u16>,
     pub schedules: BTreeSet<ScheduleSpec>,
     /// By their paths in the container.
     pub files: BTreeMap<String, FileSpec>,

@@ -27,6 +27,7 @@ mod templates;
 pub mod units;
 mod yaml;
 
+pub use check::MIN_SECRET_LEN;
 pub use compose::health_args;
 pub use description::{
     AppSpec, Build, Command, DATABASE_MARK, Database, Description, Domain, Engine, FileSpec, Health, Process,

@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
         flynn_text::decode(&bytes).map_err(|err| at.says(format!("./{path} is {err}")))
     }
 
-    /// Gives an app a file or a folder of the repository, byte for byte.
+    /// Adds a file or a folder of the repository to an app, byte for byte.
     pub(crate) fn mount(&mut self, app: &mut AppSpec, path: &str, target: &str, at: &Position) -> Result<()> {
         let mut files = vec![(path.to_owned(), target.to_owned())];
         if self.kind_of(path) == EntryKind::Folder {

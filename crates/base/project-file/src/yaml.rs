@@ -191,8 +191,8 @@ impl Loader<'_, '_> {
         let (value, anchor, tag) = match event {
             Event::Alias(id) => return self.alias(id, depth, &at).map(Some),
             Event::Scalar(text, style, anchor, tag) => {
-                let is_null =
-                    style == TScalarStyle::Plain && ["", "~", "null", "Null", "NULL"].contains(&text.as_str());
+                let is_text = style != TScalarStyle::Plain || tag.as_ref().is_some_and(|tag| tag.suffix == "str");
+                let is_null = !is_text && ["", "~", "null", "Null", "NULL"].contains(&text.as_str());
                 (if is_null { Value::Null } else { Value::Text(text) }, anchor, tag)
             }
             Event::SequenceStart(anchor, tag) => {

@@ -8,7 +8,7 @@ use flynn_types::resource::Resources;
 use serde::{Deserialize, Serialize};
 
 use crate::goal::Goal;
-use crate::settings::{CODE, ROUTE, Setting, Settings, VARIABLE};
+use crate::settings::{CODE, ROUTE, Setting, Settings, VARIABLE, VOLUME};
 use crate::state::{Cluster, LiveApp};
 use crate::target::{Target, mounts};
 
@@ -63,7 +63,7 @@ impl Changes {
 
     /// Whether an app loses a volume, and may go on writing to a folder that each restart loses.
     pub fn detaches_a_volume(&self) -> bool {
-        self.changes.iter().any(|change| change.setting.starts_with("volume ") && change.kind == ChangeKind::Remove)
+        self.changes.iter().any(|change| change.setting.starts_with(VOLUME) && change.kind == ChangeKind::Remove)
     }
 
     fn add_app(&mut self, target: Target<'_>) {
@@ -184,9 +184,7 @@ fn differences(service: &str, from: &Settings, to: &Settings) -> Vec<(Change, bo
     for name in from.0.keys().chain(to.0.keys()).collect::<BTreeSet<_>>() {
         let (kind, detail, Setting { restarts, .. }) = match (from.0.get(name), to.0.get(name)) {
             (None, Some(new)) => (ChangeKind::Add, new.shown.clone(), new),
-            (Some(old), None) if name.starts_with("volume ") => {
-                (ChangeKind::Remove, "its data is kept".to_owned(), old)
-            }
+            (Some(old), None) if name.starts_with(VOLUME) => (ChangeKind::Remove, "its data is kept".to_owned(), old),
             (Some(old), None) => (ChangeKind::Remove, old.shown.clone(), old),
             (Some(old), Some(new)) if old != new && old.shown.is_empty() => {
                 (ChangeKind::Change, new.shown.clone(), new)

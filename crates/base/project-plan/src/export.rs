@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use flynn_project_file::MIN_SECRET_LEN;
 use flynn_project_file::{
     AppSpec, DATABASE_MARK, Database, Description, Domain, Engine, FileSpec, Secret, Volume, app_name,
 };
@@ -11,13 +12,11 @@ use flynn_types::project::NAMED_VOLUMES;
 use serde_json::Value;
 
 use crate::goal::Goal;
-use crate::process::{NO_PORT, port_service};
+use crate::process::{NO_PORT, port_service, udp_service};
 use crate::settings::changed_limits;
 use crate::state::{Address, Cluster, LiveApp, attachment_name};
 use crate::target::{RELEASE_TYPE, TYPES_WITHOUT_JOBS, Target};
 
-/// A shorter value could occur in another text by chance.
-const MIN_SECRET_LEN: usize = 8;
 const SECRET_WORDS: [&str; 9] = ["PASS", "PW", "SECRET", "KEY", "TOKEN", "SALT", "CREDENTIAL", "DSN", "WEBHOOK"];
 
 /// Starts from the last goal, and adds the changes that were made by hand. `variables` are those of the project.
@@ -134,12 +133,15 @@ fn copy_routes(target: Target<'_>, live: &LiveApp, app: &mut AppSpec) {
     app.public = false;
     app.domains.clear();
     app.tcp_ports.clear();
+    app.udp_ports.clear();
     for (address, service) in &live.state.routes {
         let port = live.state.port_of(service);
         let is_web = *service == format!("{}-web", live.service_prefix) && port != Some(NO_PORT);
+        let udp_port = port.filter(|port| *service == udp_service(&live.service_prefix, *port));
         let port = port.filter(|port| *service == port_service(&live.service_prefix, *port));
         match address {
             Address::Tcp { .. } => app.tcp_ports.extend(port),
+            Address::Udp { .. } => app.udp_ports.extend(udp_port),
             Address::Http { domain, path } if is_web && path.is_empty() && *domain == target.default_domain(live) => {
                 app.public = true
             }

@@ -30,6 +30,10 @@ pub(crate) fn port_service(prefix: &str, port: u16) -> String {
     format!("{prefix}-port-{port}")
 }
 
+pub(crate) fn udp_service(prefix: &str, port: u16) -> String {
+    format!("{prefix}-udp-{port}")
+}
+
 pub(crate) fn fill_limits(resources: &mut Resources) {
     resources.0.entry(ResourceType::TempDisk).or_default().limit.get_or_insert(APP_TEMP_DISK);
     resources.fill_defaults();
@@ -158,14 +162,20 @@ impl ProcessTarget<'_> {
 
         // Ports that were added by hand stay.
         let mut ports = vec![port(number, &process.service, check)];
-        let others = std::mem::take(&mut process.ports).into_iter().skip(1);
-        ports.extend(
-            others.filter(|it| it.service.as_ref().is_none_or(|own| own.name != port_service(prefix, it.port))),
-        );
+        for other in std::mem::take(&mut process.ports).into_iter().skip(1) {
+            let generated = [port_service(prefix, other.port), udp_service(prefix, other.port)];
+            if other.service.as_ref().is_none_or(|service| !generated.contains(&service.name)) {
+                ports.push(other);
+            }
+        }
 
         let of_domains = self.app.domains.iter().filter_map(|domain| domain.port).filter(|port| *port != number);
         let routed: BTreeSet<_> = of_domains.chain(self.app.tcp_ports.iter().copied()).filter(|_| is_main).collect();
         ports.extend(routed.into_iter().map(|number| port(number, &port_service(prefix, number), Some(tcp_check()))));
+
+        for &number in self.app.udp_ports.iter().filter(|_| is_main) {
+            ports.push(ProcessPort { proto: "udp".into(), ..port(number, &udp_service(prefix, number), None) });
+        }
         process.ports = ports;
     }
 }

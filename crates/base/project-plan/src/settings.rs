@@ -12,6 +12,7 @@ use crate::state::{Address, AppState};
 
 pub(crate) const CODE: &str = "code";
 pub(crate) const ROUTE: &str = "route ";
+pub(crate) const VOLUME: &str = "volume ";
 pub(crate) const VARIABLE: &str = "variable ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +45,7 @@ impl Settings {
                     settings.show(format!("{ROUTE}{domain}{path}"), format!("port {port}"))
                 }
                 (Address::Tcp { .. }, port) => settings.show(format!("{ROUTE}by TCP to port {port}"), ""),
+                (Address::Udp { .. }, port) => settings.show(format!("{ROUTE}by UDP to port {port}"), ""),
             }
         }
         for schedule in &state.schedules {
@@ -84,7 +86,7 @@ impl Settings {
                 .path
                 .strip_prefix(NAMED_VOLUMES)
                 .map_or_else(|| format!("{} of {}", mount.path, mount.job_type), str::to_owned);
-            self.show(format!("volume {name}"), "");
+            self.show(format!("{VOLUME}{name}"), "");
         }
         if let Some(loan) = release.meta.get(BORROWED_VOLUMES) {
             self.hide(format!("share of the volumes of {}", loan.split(' ').next().unwrap_or_default()), loan);

@@ -52,9 +52,17 @@ pub struct AppState {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Address {
     /// The path has no slash at its end.
-    Http { domain: String, path: String },
+    Http {
+        domain: String,
+        path: String,
+    },
     /// The controller chooses the public port.
-    Tcp { service: String },
+    Tcp {
+        service: String,
+    },
+    Udp {
+        service: String,
+    },
 }
 
 impl LiveApp {
@@ -68,7 +76,7 @@ impl LiveApp {
 
 impl AppState {
     /// Returns the port of the container that is registered under a service.
-    pub(crate) fn port_of(&self, service: &str) -> Option<u16> {
+    pub fn port_of(&self, service: &str) -> Option<u16> {
         let mut ports = self.release.processes.values().flat_map(|process| &process.ports);
         ports.find(|port| port.service.as_ref().is_some_and(|own| own.name == service)).map(|port| port.port)
     }

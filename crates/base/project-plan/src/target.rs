@@ -8,7 +8,7 @@ use flynn_types::controller::{DEFAULT_DEPLOY_TIMEOUT, Release, Strategy, VolumeM
 use flynn_types::project::{BORROWED_VOLUMES, NAMED_VOLUMES};
 
 use crate::goal::Goal;
-use crate::process::{ProcessTarget, port_service};
+use crate::process::{ProcessTarget, port_service, udp_service};
 use crate::state::{Address, AppState, Cluster, LiveApp, attachment_name};
 
 /// The process type that runs once before new code is deployed.
@@ -233,6 +233,9 @@ impl Target<'_> {
         }
         for service in app.tcp_ports.iter().map(|port| port_service(&live.service_prefix, *port)) {
             routes.insert(Address::Tcp { service: service.clone() }, service);
+        }
+        for service in app.udp_ports.iter().map(|port| udp_service(&live.service_prefix, *port)) {
+            routes.insert(Address::Udp { service: service.clone() }, service);
         }
         routes
     }

@@ -151,6 +151,8 @@ pub struct ProjectApp {
     pub runs_once: bool,
     /// The ports of its TCP routes.
     pub tcp_ports: Vec<u16>,
+    /// The ports of its UDP routes.
+    pub udp_ports: Vec<u16>,
     pub summary: AppSummary,
 }
 

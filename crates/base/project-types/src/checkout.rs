@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::tree::{Entry, EntryKind, MAX_FILE_BYTES, Needs, SourceTree, join_path};
+use crate::tree::{Entry, EntryKind, MAX_FILE_BYTES, Needs, SourceTree, is_project_file, join_path};
 
 /// Each file of a mounted folder also counts with this much, so that the number of files has a limit too.
 const BYTES_PER_NAME: u64 = 256;
@@ -157,11 +157,6 @@ impl Checkout {
         }
         tar.into_inner()
     }
-}
-
-fn is_project_file(name: &str) -> bool {
-    let is_compose = name.strip_prefix("docker-").unwrap_or(name).starts_with("compose.");
-    name == "flynn.toml" || (is_compose && (name.ends_with(".yaml") || name.ends_with(".yml")))
 }
 
 fn header(kind: tar::EntryType, metadata: &Metadata) -> tar::Header {

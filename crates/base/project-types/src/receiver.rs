@@ -6,7 +6,7 @@ use flynn_types::controller::Release;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::tree::{Needs, SourceTree};
+use crate::tree::{Entry, Needs, SourceTree};
 
 /// Ends the location of a queued build that has a [`CodeOrder`]. A receiver of an earlier version fails at such an image's name,
 /// and so deploys nothing.
@@ -16,7 +16,7 @@ pub const IMAGE_SETTINGS: &str = "project.image";
 /// A POST of a [`Fetch`] to this path of a receiver returns [`Fetched`]. It needs the receivers' own key.
 pub const FETCH_PATH: &str = "/.well-known/project-files";
 
-/// The code to build: an image, a folder of a git repository, or else an upload.
+/// The code to build: an image, a folder of a git repository or of a template, or else an upload.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct CodeOrder {
@@ -24,6 +24,8 @@ pub struct CodeOrder {
     pub remote: Option<Remote>,
     pub folder: String,
     pub upload: String,
+    /// The files of a template's folder.
+    pub files: BTreeMap<String, Entry>,
     /// Relative to the folder. Empty chooses the builder as for a push.
     pub dockerfile: String,
     pub target: String,
@@ -76,7 +78,7 @@ pub struct Fetch {
     /// The id of the app whose network rules and SSH host keys hold. Only an administrator's fetch has none.
     pub app: Option<String>,
     pub needs: Needs,
-    /// Also returns the files in these folders, except for pictures.
+    /// Also returns the files in these folders, except for the logos and instructions of templates.
     pub template_folders: Vec<String>,
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 /// The limit of each file, and of each mounted folder.
 pub const MAX_FILE_BYTES: usize = 512 << 10;
@@ -81,6 +82,24 @@ impl SourceTree {
         let below = following.map_while(|(path, entry)| Some((path.strip_prefix(&prefix)?, entry)));
         below.filter(|(_, entry)| entry.kind == EntryKind::File).collect()
     }
+
+    /// Lets a complete tree, such as a template, build its own folders.
+    pub fn add_digests(&mut self) {
+        let mut hashes = BTreeMap::<String, Sha256>::new();
+        for (path, entry) in self.files_in("").into_iter().filter(|(path, _)| !is_project_file(path)) {
+            let parents = path.match_indices('/').map(|(end, _)| &path[..end]);
+            for folder in parents.chain([""]) {
+                let hash = hashes.entry(folder.to_owned()).or_default();
+                hash.update(format!("{path}\0{}\0{}\0", entry.is_executable, entry.base64));
+            }
+        }
+        self.digests = hashes.into_iter().map(|(folder, hash)| (folder, format!("{:x}", hash.finalize()))).collect();
+    }
+}
+
+pub(crate) fn is_project_file(name: &str) -> bool {
+    let is_compose = name.strip_prefix("docker-").unwrap_or(name).starts_with("compose.");
+    name == "flynn.toml" || (is_compose && (name.ends_with(".yaml") || name.ends_with(".yml")))
 }
 
 /// Resolves a path that a file in `folder` names. Returns `None` if the result lies outside of the repository.

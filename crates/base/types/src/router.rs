@@ -70,7 +70,7 @@ pub struct Route {
     /// breaks only its own route.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub backend_protocol: String,
-    /// TCP: the PROXY header that backends get first, `v1` or `v2`; none when empty.
+    /// TCP: the PROXY header that backends get first, `v1` or `v2`; none when empty. `udp` proxies UDP instead of TCP.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub proxy_protocol: String,
     /// Redirect plain HTTP to HTTPS. Unknown to Go clients.
@@ -125,6 +125,14 @@ pub struct Hsts {
 }
 
 impl Route {
+    /// The `proxy_protocol` with which a route of the type `tcp` forwards UDP instead. Released clients and routers could not read
+    /// a list that has a third type. Those routers skip a route with this value, so a rollback opens no TCP port.
+    pub const UDP: &str = "udp";
+
+    pub fn is_udp(&self) -> bool {
+        self.kind == RouteKind::Tcp && self.proxy_protocol == Self::UDP
+    }
+
     /// Returns the route's certificate chain and key in PEM, if any.
     pub fn key_pair(&self) -> Option<(&str, &str)> {
         if !self.tls_cert.is_empty() || !self.tls_key.is_empty() {

@@ -29,6 +29,7 @@ mod publish;
 mod pushes;
 mod start;
 mod table;
+mod templates;
 
 pub use api::endpoints;
 pub use apply::kind;

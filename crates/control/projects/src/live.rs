@@ -70,6 +70,9 @@ pub(crate) async fn counts(sql: &mut PgConnection, app: &App) -> Result<Processe
 }
 
 pub(crate) fn address(route: &Route) -> Address {
+    if route.is_udp() {
+        return Address::Udp { service: route.service.clone() };
+    }
     if route.kind == RouteKind::Tcp {
         return Address::Tcp { service: route.service.clone() };
     }

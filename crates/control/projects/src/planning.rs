@@ -10,7 +10,7 @@ use flynn_core::{ApiState, apps};
 use flynn_project_file::slug;
 use flynn_project_plan::{Goal, Work, compare};
 use flynn_project_types::receiver::Remote;
-use flynn_project_types::{Change, ChangeKind, Notice, Plan, PlanRequest};
+use flynn_project_types::{Change, ChangeKind, Notice, Plan, PlanRequest, SourceTree};
 use flynn_store::{self as store, Error, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::error::ApiError;
@@ -36,6 +36,8 @@ pub(crate) struct Planned {
     pub(crate) env: BTreeMap<String, String>,
     /// The commit of the branch from which the files come.
     pub(crate) remote: Option<Remote>,
+    /// The files of the template, which its builds get.
+    pub(crate) template: Option<SourceTree>,
     /// A push alone must not apply this plan.
     pub(crate) needs_a_person: bool,
 }
@@ -98,6 +100,7 @@ pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest)
     planned.plan =
         Plan { refusals: reading.refusals, notes: reading.notes, questions: reading.questions, ..planned.plan };
     planned.remote = source.remote;
+    planned.template = (!request.template.is_empty()).then_some(source.tree);
     planned.project = project;
     planned.complete(has_new_secrets);
     Ok(planned)
@@ -116,7 +119,8 @@ impl Planned {
             self.plan.changes.push(Change { kind, setting: format!("variable {name}"), ..Change::default() });
         }
 
-        for (service, _) in self.work.iter().filter(|(_, work)| work.builds && self.remote.is_none()) {
+        let is_from_client = self.remote.is_none() && self.template.is_none();
+        for (service, _) in self.work.iter().filter(|(_, work)| work.builds && is_from_client) {
             let build = self.goal.description.apps[service].build.as_ref();
             self.plan.uploads.extend(build.filter(|build| build.git.is_empty()).map(|build| build.folder.clone()));
         }
@@ -175,6 +179,7 @@ fn still_published(goal: &Goal, mut approved: BTreeSet<String>) -> BTreeSet<Stri
     for (service, app) in &goal.description.apps {
         let ports = app.processes.values().filter_map(|process| process.port).chain(app.tcp_ports.iter().copied());
         published.extend(ports.map(|port| format!("{service}:{port}")));
+        published.extend(app.udp_ports.iter().map(|port| format!("{service}:{port}/udp")));
     }
     approved.retain(|id| published.contains(id));
     approved

@@ -1,4 +1,4 @@
-//! Tells the hosts which apps belong together, and forgets the projects whose apps are gone for good.
+//! Publishes the members of all projects to the hosts, and deletes the projects whose apps are gone for good.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

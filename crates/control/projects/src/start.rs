@@ -18,6 +18,7 @@ use uuid::Uuid;
 use crate::apply::{self, AppNotes, Notes, Order};
 use crate::planning::Planned;
 use crate::table::{self, Member, StoredProject};
+use crate::templates;
 
 pub(crate) async fn apply(
     api: &ApiState,
@@ -138,6 +139,10 @@ async fn code_order(
         (!build.git.is_empty()).then(|| Remote { url: build.git, reference: build.reference, ..Remote::default() });
     if let Some(remote) = other.or_else(|| planned.remote.clone()) {
         return Ok(CodeOrder { remote: Some(remote), folder: build.folder, ..order });
+    }
+
+    if let Some(template) = &planned.template {
+        return Ok(CodeOrder { files: templates::files_to_build(template, &build.folder)?, ..order });
     }
 
     let id: Uuid = uploads.get(&build.folder).and_then(|id| id.parse().ok()).unwrap_or_default();

@@ -159,11 +159,14 @@ pub async fn free_tcp_port(sql: &mut PgConnection, pool: std::ops::RangeInclusiv
     Ok(free.and_then(|port| u16::try_from(port).ok()))
 }
 
-pub async fn has_tcp(sql: &mut PgConnection, port: u16, except: Option<Uuid>) -> Result<bool> {
+/// Whether another route has the port of this TCP or UDP route. One app may have a port for both protocols.
+pub async fn is_port_taken(sql: &mut PgConnection, route: &Route, except: Option<Uuid>) -> Result<bool> {
     let exists = sqlx::query_scalar(
-        "SELECT EXISTS (SELECT FROM tcp_routes WHERE deleted_at IS NULL AND port = $1 AND id IS DISTINCT FROM $2)",
+        r#"SELECT EXISTS (SELECT FROM tcp_routes WHERE deleted_at IS NULL AND port = $1 AND id IS DISTINCT FROM $2
+            AND (parent_ref <> $3 OR (options @> '{"proxy_protocol": "udp"}') = $4))"#,
     );
-    Ok(exists.bind(i32::from(port)).bind(except).fetch_one(sql).await?)
+    let exists = exists.bind(i32::from(route.port)).bind(except).bind(&route.parent_ref).bind(route.is_udp());
+    Ok(exists.fetch_one(sql).await?)
 }
 
 /// Inserts a route that follows the rules; its certificate is linked by [`link`].

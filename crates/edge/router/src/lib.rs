@@ -1,4 +1,4 @@
-//! The router: proxies HTTP, HTTPS and TCP from the edge of the cluster to the backends of services.
+//! The router: proxies HTTP, HTTPS, TCP and UDP from the edge of the cluster to the backends of services.
 //!
 //! ```text
 //!  sources (file, controller, discoverd) ──► builder ──► snapshot: routes, certificates     services: backends
@@ -54,6 +54,7 @@ mod listening_sockets;
 pub mod load_balancer;
 mod local_executor;
 mod metrics;
+mod port_routes;
 mod predecessor_requests;
 mod private_clients;
 pub mod proxy_protocol;
@@ -69,6 +70,8 @@ pub mod table;
 mod tcp_proxy;
 mod tls;
 mod traffic;
+mod udp_listener;
+mod udp_proxy;
 mod validated_route;
 mod watchdog;
 mod worker_context;

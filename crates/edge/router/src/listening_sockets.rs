@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use socket2::{Domain, Socket, Type};
 
 /// Connections that wait to be accepted; the kernel lowers it to its own limit.
 const BACKLOG: i32 = 65_535;
+/// Pause before a port that could not be bound is tried again.
+pub(crate) const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// All listening sockets of a router. Workers get duplicates, so that a socket is never closed by accident: the kernel
 /// would reset the connections in its accept queue.
@@ -117,7 +120,7 @@ impl State {
 
 /// Returns the addresses to try in order. Without `ip`, these are the dual-stack wildcard and, for hosts without IPv6,
 /// the IPv4 one.
-fn addresses(ip: Option<IpAddr>, port: u16) -> impl Iterator<Item = SocketAddr> {
+pub(crate) fn addresses(ip: Option<IpAddr>, port: u16) -> impl Iterator<Item = SocketAddr> {
     let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let ips = ip.map_or(all.to_vec(), |ip| vec![ip]);
     ips.into_iter().map(move |ip| SocketAddr::new(ip, port))

@@ -42,6 +42,8 @@ pub struct Limits {
     /// Connections of one client (IPv4 address or IPv6 /64) to all HTTP and HTTPS ports. Unlimited by default, because
     /// a load balancer that hides its clients' addresses looks like a single client.
     pub connections_per_client: Option<u32>,
+    /// Sessions of all UDP routes, which have equal shares. Each takes one of the host's 28,000 ephemeral ports.
+    pub udp_sessions: usize,
     /// Requests of one client to the platform's APIs.
     pub api_requests_per_minute: u32,
     /// Whether those APIs refuse credentials that a public address sends over plain HTTP. Otherwise that is only logged.
@@ -80,6 +82,7 @@ impl Default for Limits {
             drain_handed_over: Duration::from_secs(3600),
             connections: 100_000,
             connections_per_client: None,
+            udp_sessions: 16_000,
             api_requests_per_minute: 60_000,
             refuses_cleartext_keys: false,
             // Go Flynn has no limit. These abort only stuck transfers, not uploads that pause.
@@ -108,7 +111,7 @@ pub struct HttpPort {
 pub struct Settings {
     /// Address of all listeners; `None` for all addresses of both families.
     pub listen: Option<IpAddr>,
-    /// Address of TCP routes, where it differs.
+    /// Address of TCP and UDP routes, where it differs.
     pub listen_tcp: Option<IpAddr>,
     pub http: Vec<HttpPort>,
     /// Port of the router's own API. 0 lets the system choose, and `None` disables the API.

@@ -19,14 +19,15 @@ use crate::settings::Settings;
 use crate::source::controller::ControllerStatus;
 use crate::table::Table;
 use crate::tls::Challenges;
-use crate::validated_route::{HttpRoute, TcpRoute};
+use crate::validated_route::{HttpRoute, PortRoute};
 
 /// The routes at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) table: Table<Arc<HttpRoute>>,
     /// By port.
-    pub(crate) tcp: BTreeMap<u16, Arc<TcpRoute>>,
+    pub(crate) tcp: BTreeMap<u16, Arc<PortRoute>>,
+    pub(crate) udp: BTreeMap<u16, Arc<PortRoute>>,
     pub(crate) challenges: Arc<Challenges>,
     /// The bare addresses that lead to the controller, by the time of creation and the id of their routes.
     pub(crate) dashboard_addresses: BTreeMap<(GoTime, Arc<str>), Arc<str>>,

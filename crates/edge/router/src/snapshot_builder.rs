@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 use crate::http::app_log::AppLog;
 use crate::http::https_redirect::hsts;
 use crate::http::policy::Policy;
+use crate::proxy_protocol::Version as ProxyVersion;
 use crate::route_dependencies::{Names, RefCountedNames};
 use crate::service_backends::Service;
 use crate::shared_state::{Shared, Snapshot};
@@ -23,7 +24,7 @@ use crate::source::Policies;
 use crate::source::{Change, Membership};
 use crate::table::Mount;
 use crate::tls::{CertificateCache, Challenges};
-use crate::validated_route::{BackendProtocol, HttpRoute, InvalidRoute, RouteBinding, TcpRoute, route_binding};
+use crate::validated_route::{BackendProtocol, HttpRoute, InvalidRoute, PortRoute, RouteBinding, route_binding};
 
 /// Maximum number of changes applied before a snapshot is published.
 const MAX_BATCH_SIZE: usize = 256;
@@ -208,7 +209,8 @@ impl SnapshotBuilder {
         self.count_domain(&route, true);
         if let Some(previous) = &previous {
             self.count_domain(previous, false);
-            if previous.service != route.service || previous.kind != route.kind || previous.port != route.port {
+            let changes_protocol = previous.kind != route.kind || previous.is_udp() != route.is_udp();
+            if previous.service != route.service || changes_protocol || previous.port != route.port {
                 self.unmount(previous);
             }
             self.count_drain(previous, false);
@@ -217,14 +219,8 @@ impl SnapshotBuilder {
         }
         match binding {
             RouteBinding::Http { mount, protocol } => self.mount(&route, mount, protocol),
-            RouteBinding::Tcp { port, proxy_header } => {
-                let service = self.service(&route.service);
-                let metrics = self.shared.metrics.route(&id, &route);
-                let tcp = TcpRoute { id: Arc::clone(&id), service, leader: route.leader, proxy_header, metrics };
-                if let Some(other) = self.next.tcp.insert(port, Arc::new(tcp)).filter(|other| other.id != id) {
-                    warn!(route_id = %id, other = %other.id, port, "two TCP routes have one port, the newer one gets it");
-                }
-            }
+            RouteBinding::Tcp { port, proxy_header } => self.bind_port(&route, port, proxy_header),
+            RouteBinding::Udp { port } => self.bind_port(&route, port, None),
         }
         self.count_drain(&route, true);
         self.shared.events.route_set(&route);
@@ -233,6 +229,18 @@ impl SnapshotBuilder {
         }
         self.announce_named(&route.service);
         self.routes.insert(id, route);
+    }
+
+    fn bind_port(&mut self, route: &Route, port: u16, proxy_header: Option<ProxyVersion>) {
+        let id: Arc<str> = (*route.id).into();
+        let service = self.service(&route.service);
+        let metrics = self.shared.metrics.route(&id, route);
+        let bound = PortRoute { id: Arc::clone(&id), service, leader: route.leader, proxy_header, metrics };
+
+        let ports = if route.is_udp() { &mut self.next.udp } else { &mut self.next.tcp };
+        if let Some(other) = ports.insert(port, Arc::new(bound)).filter(|other| other.id != id) {
+            warn!(route_id = %id, other = %other.id, port, "two routes have one port, the newer one gets it");
+        }
     }
 
     /// Puts an HTTP route into the table with its current service and certificate.
@@ -317,8 +325,10 @@ impl SnapshotBuilder {
     fn unmount(&mut self, route: &Route) {
         self.next.table.remove(&route.id);
         self.next.dashboard_addresses.retain(|(_, id), _| **id != *route.id);
-        if self.next.tcp.get(&route.port).is_some_and(|tcp| *tcp.id == *route.id) {
-            self.next.tcp.remove(&route.port);
+        for ports in [&mut self.next.tcp, &mut self.next.udp] {
+            if ports.get(&route.port).is_some_and(|bound| *bound.id == *route.id) {
+                ports.remove(&route.port);
+            }
         }
         self.shared.metrics.forget(&route.id, &route.service);
     }

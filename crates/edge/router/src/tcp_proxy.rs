@@ -1,72 +1,28 @@
-//! TCP routes: one listener each, bound while the route exists.
+//! Proxies the connections of a TCP route.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use flynn_tcp::MonitoredStream;
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
 use crate::accept_loop::{ClientSocket, accept_all};
 use crate::backend::health::{BackendFailure, InFlight};
 use crate::backend::{dial, monitored};
 use crate::http::{Traffic, copy_both_ways};
+use crate::listening_sockets::BIND_RETRY_DELAY;
 use crate::proxy_protocol::header;
 use crate::shared_state::Shared;
-use crate::validated_route::TcpRoute;
+use crate::validated_route::PortRoute;
 use crate::watchdog::Activity;
 use crate::worker_context::Worker;
 
-/// Pause before a port that could not be bound is tried again.
-const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Opens and closes listeners to match this worker's TCP routes, until the router drains.
-pub(crate) async fn serve_routes(
-    worker: Rc<Worker>,
-    mut changed: watch::Receiver<()>,
-    index: usize,
-    worker_count: usize,
-) {
-    let mut listeners: BTreeMap<u16, DropGuard> = BTreeMap::new();
-    let mut running = JoinSet::new();
-    let draining = worker.shared.draining.clone();
-    loop {
-        let ports: Vec<u16> = worker.shared.snapshot.load().tcp.keys().copied().collect();
-        listeners.retain(|port, _| {
-            let has_route = ports.contains(port);
-            if !has_route {
-                worker.sockets.close(worker.shared.settings.listen_tcp, *port);
-            }
-            has_route
-        });
-        for port in ports.into_iter().filter(|port| usize::from(*port) % worker_count == index) {
-            listeners.entry(port).or_insert_with(|| {
-                let stop = CancellationToken::new();
-                let listening = listen(Rc::clone(&worker), port);
-                let stopped = stop.clone();
-                running.spawn_local(async move { stopped.run_until_cancelled(listening).await });
-                stop.drop_guard()
-            });
-        }
-        tokio::select! {
-            change = changed.changed() => if change.is_err() { return },
-            () = draining.cancelled() => break,
-            Some(_ended) = running.join_next() => {}
-        }
-    }
-    // Connections in the accept queues are still served.
-    while running.join_next().await.is_some() {}
-}
-
 /// Accepts connections on one port. Each looks up the route, so a change applies to the next connection.
-async fn listen(worker: Rc<Worker>, port: u16) {
+pub(crate) async fn listen(worker: Rc<Worker>, port: u16) {
     let bound = worker.shared.draining.run_until_cancelled(bind(&worker, port)).await;
     let Some(listeners) = bound else { return };
     info!(port, "listening for a TCP route");
@@ -110,7 +66,7 @@ async fn connection(worker: Rc<Worker>, accepted: ClientSocket, port: u16) {
 }
 
 /// Tries each backend once and returns the first that accepts.
-async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, MonitoredStream)> {
+async fn connect(shared: &Shared, route: &PortRoute) -> Option<(InFlight, MonitoredStream)> {
     let mut tried = Vec::new();
     loop {
         let in_flight = route.service.choose(route.leader, None, &tried)?;
@@ -135,7 +91,7 @@ async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, Monitor
 /// Counts a connection in the metrics, and writes it to the access log on drop.
 struct ConnectionRecord<'a> {
     shared: &'a Shared,
-    route: &'a TcpRoute,
+    route: &'a PortRoute,
     peer: SocketAddr,
     start: Instant,
     backend: Option<InFlight>,
@@ -143,7 +99,7 @@ struct ConnectionRecord<'a> {
 }
 
 impl<'a> ConnectionRecord<'a> {
-    fn new(shared: &'a Shared, route: &'a TcpRoute, peer: SocketAddr) -> Self {
+    fn new(shared: &'a Shared, route: &'a PortRoute, peer: SocketAddr) -> Self {
         shared.metrics.tcp_connections.inc();
         route.metrics.start();
         Self { shared, route, peer, start: Instant::now(), backend: None, traffic: Traffic::default() }

@@ -58,9 +58,9 @@ pub(crate) struct HttpRoute {
     pub(crate) metrics: RouteMetrics,
 }
 
-/// A TCP route.
+/// A TCP or UDP route.
 #[derive(Debug)]
-pub(crate) struct TcpRoute {
+pub(crate) struct PortRoute {
     pub(crate) id: Arc<str>,
     pub(crate) service: Arc<Service>,
     pub(crate) leader: bool,
@@ -82,6 +82,7 @@ pub(crate) enum BackendProtocol {
 pub(crate) enum RouteBinding {
     Http { mount: Mount, protocol: BackendProtocol },
     Tcp { port: u16, proxy_header: Option<ProxyVersion> },
+    Udp { port: u16 },
 }
 
 /// Validates a route and returns its binding. Pure.
@@ -95,6 +96,7 @@ pub(crate) fn route_binding(route: &Route) -> Result<RouteBinding, InvalidRoute>
     }
     match route.kind {
         RouteKind::Tcp if route.port == 0 => Err(InvalidRoute::NoPort(id())),
+        RouteKind::Tcp if route.is_udp() => Ok(RouteBinding::Udp { port: route.port }),
         RouteKind::Tcp => {
             let proxy_header = match &*route.proxy_protocol {
                 "" => None,

@@ -18,8 +18,8 @@ use tracing::error;
 use crate::accept_loop::{Port, serve_port};
 use crate::backend::Pool;
 use crate::listening_sockets::Sockets;
+use crate::port_routes;
 use crate::shared_state::Shared;
-use crate::tcp_proxy;
 use crate::watchdog::Heartbeat;
 use crate::worker_context::Worker;
 
@@ -34,7 +34,7 @@ pub(crate) struct WorkerConfig {
     pub(crate) tickets: Arc<dyn ProducesTickets>,
     /// Notified when routes or backends change.
     pub(crate) changed: watch::Receiver<()>,
-    /// This worker's position among `worker_count`. Each TCP route belongs to one worker.
+    /// This worker's position among `worker_count`. Each TCP or UDP route belongs to one worker.
     pub(crate) index: usize,
     pub(crate) worker_count: usize,
 }
@@ -60,7 +60,7 @@ async fn run(start: WorkerConfig) {
     for (listener, port) in listeners {
         running.spawn_local(serve_port(Rc::clone(&worker), listener, port, Arc::clone(&tickets)));
     }
-    running.spawn_local(tcp_proxy::serve_routes(Rc::clone(&worker), changed.clone(), index, worker_count));
+    running.spawn_local(port_routes::serve(Rc::clone(&worker), changed.clone(), index, worker_count));
     let sweeper = tokio::task::spawn_local(sweep(Rc::clone(&worker), changed));
     let heartbeat = Arc::clone(&worker.heartbeat);
     let beating = tokio::task::spawn_local(async move { heartbeat.beat().await });

@@ -50,7 +50,7 @@ impl Membership {
         cluster.add_access_records("project_apps", &[member]).await
     }
 
-    /// Gives the project its saved variables and description, if all of its apps were restored.
+    /// Restores the project's saved variables and description, if all of its apps were restored.
     pub(crate) async fn finish(&self, cluster: &Client, app_id: &str, restored_apps: usize) -> Result<(), ClientError> {
         if restored_apps < self.size {
             return Ok(());

@@ -104,7 +104,8 @@ pub(crate) fn desired(saved: &[Route], old_domain: &str, domain: &str) -> Vec<Ro
 /// Whether two routes match the same requests.
 pub(crate) fn matches_same_requests(one: &Route, other: &Route) -> bool {
     let path = |route: &Route| route.path.trim_end_matches('/').to_owned();
-    one.kind == other.kind && one.port == other.port && one.domain == other.domain && path(one) == path(other)
+    let has_same_protocol = one.kind == other.kind && one.is_udp() == other.is_udp();
+    has_same_protocol && one.port == other.port && one.domain == other.domain && path(one) == path(other)
 }
 
 /// Clears the fields that the controller assigns, except for the id, which leads to the route's policy.

@@ -1,4 +1,4 @@
-import { LibraryBig, SearchX } from "lucide-react";
+import { SearchX } from "lucide-react";
 import { Link } from "react-router";
 
 import { useApi } from "../../api/client";
@@ -27,14 +27,6 @@ export function TemplatesPage() {
 
 function TemplateList({ templates }: { templates: Template[] }) {
   const [search, setSearch] = useParameter("search");
-  if (templates.length === 0) {
-    return (
-      <Empty icon={LibraryBig} title="No templates yet">
-        Templates appear here when a cluster administrator adds a catalogue.
-      </Empty>
-    );
-  }
-
   const matches = findTemplates(templates, search);
   return (
     <>

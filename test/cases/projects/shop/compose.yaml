@@ -38,6 +38,7 @@ services:
       GREETING: ${GREETING:-hello}
     ports:
       - 8000:80
+      - 17:17/udp
     depends_on:
       migrate:
         condition: service_completed_successfully

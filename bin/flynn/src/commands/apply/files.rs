@@ -20,7 +20,7 @@ pub(super) struct LocalFiles {
 }
 
 impl LocalFiles {
-    /// Tells the request where the named files are in the repository.
+    /// Sets the request's file names, relative to the repository.
     pub(super) fn open(names: &[&str], request: &mut PlanRequest) -> Result<Self, Failure> {
         let mut paths = Vec::new();
         for name in names {

@@ -26,6 +26,7 @@ const MAX_RANGE_LEN: u16 = 20;
 
 struct Published<'a> {
     port: u16,
+    is_udp: bool,
     /// It is bound to one address of the host, usually to 127.0.0.1.
     is_local: bool,
     node: &'a Node,
@@ -67,13 +68,18 @@ impl Service<'_, '_> {
             self.process.port = Some(port.number()?);
         }
 
-        for Published { port, is_local, node } in published {
+        for Published { port, is_udp, is_local, node } in published {
             let has_domain = self.app.domains.iter().any(|domain| domain.port == Some(port));
-            if has_domain || (self.app.public && self.process.port == Some(port)) {
+            let is_served = has_domain || (self.app.public && self.process.port == Some(port));
+            if is_served && !is_udp {
                 continue;
             }
             if self.app.run_once {
                 self.reader.note(&node.at, "this port has no effect, because the service runs once");
+                continue;
+            }
+            if is_udp {
+                self.udp_port(port);
                 continue;
             }
 
@@ -98,6 +104,16 @@ impl Service<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    fn udp_port(&mut self, port: u16) {
+        let id = format!("{}:{port}/udp", self.name);
+        if self.reader.input.approved.contains(&id) {
+            self.app.udp_ports.insert(port);
+        } else {
+            let text = format!("Publish the port {port} of {} to the internet, by a UDP route?", self.name);
+            self.reader.out.questions.push(Question { id, text });
+        }
     }
 
     fn looks_like_web_app(&self, port: u16) -> bool {
@@ -125,13 +141,14 @@ impl Service<'_, '_> {
             first.parse::<u16>().ok().zip(last.parse::<u16>().ok()).filter(|(first, last)| (1..=*last).contains(first));
         let (first, last) = range.ok_or_else(|| node.at.says("expected a port such as 8080:80"))?;
 
-        let obstacle = if !protocol.is_empty() && !protocol.eq_ignore_ascii_case("tcp") {
-            "the routers forward only HTTP and TCP"
+        let is_udp = protocol.eq_ignore_ascii_case("udp");
+        let obstacle = if !is_udp && !protocol.is_empty() && !protocol.eq_ignore_ascii_case("tcp") {
+            "the routers forward only TCP and UDP"
         } else if last - first >= MAX_RANGE_LEN {
             &format!("a range may have {MAX_RANGE_LEN} ports")
         } else {
             let is_local = !["", "0.0.0.0", "[::]", "::"].contains(&address);
-            return Ok((first..=last).map(|port| Published { port, is_local, node }).collect());
+            return Ok((first..=last).map(|port| Published { port, is_udp, is_local, node }).collect());
         };
         self.reader.note(&node.at, format!("this port is open only inside of the project: {obstacle}"));
         Ok(Vec::new())

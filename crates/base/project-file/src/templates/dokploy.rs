@@ -28,6 +28,38 @@ impl TemplateFile {
     fn list(&self, key: &str) -> &[Value] {
         self.config.get(key).and_then(Value::as_array).map_or(&[], Vec::as_slice)
     }
+
+    fn env_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for entry in self.list("env").iter().chain(self.config.get("env")) {
+            match entry {
+                Value::String(line) => lines.push(line.clone()),
+                Value::Table(table) => {
+                    lines.extend(table.iter().map(|(name, value)| format!("{name}={}", text_of(Some(value)))))
+                }
+                _ => {}
+            }
+        }
+        lines
+    }
+
+    /// Returns the template's secrets that a person has set under another name, as in the line `DB_PASSWORD=${password_of_db}`.
+    /// Addresses and files with the same secret must get that value too.
+    fn chosen_secrets(&self, chosen: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let mut secrets = BTreeMap::new();
+        for line in self.env_lines() {
+            let Some((name, variable)) = line.strip_suffix('}').and_then(|line| line.split_once("=${")) else {
+                continue;
+            };
+            let definition = text_of(self.variables.get(variable));
+            let is_secret =
+                ["${password", "${base64", "${hash", "${jwt"].iter().any(|start| definition.starts_with(start));
+            if let Some(value) = chosen.get(name).filter(|_| is_secret) {
+                secrets.insert(variable.to_owned(), value.clone());
+            }
+        }
+        secrets
+    }
 }
 
 fn text_of(value: Option<&Value>) -> String {
@@ -37,43 +69,34 @@ fn text_of(value: Option<&Value>) -> String {
     }
 }
 
+fn path_of(domain: &Value) -> String {
+    text_of(domain.get("path")).trim_end_matches('/').to_owned()
+}
+
 /// Adds the template's `.env` and its other files to the reader's tree.
 pub(crate) fn prepare(reader: &mut Reader<'_>, path: &str) -> Result<Addresses> {
     let text = reader.text(path, &Position::start_of(path))?;
     let file: TemplateFile = parse_toml(path, &text)?;
-    let mut template = Template {
-        reader,
-        file: &file,
-        path,
-        text: &text,
-        values: BTreeMap::new(),
-        service: String::new(),
-        hosts: Vec::new(),
-    };
+    let values = file.chosen_secrets(reader.input.variables);
+    let mut template =
+        Template { reader, file: &file, path, text: &text, values, service: String::new(), hosts: Vec::new() };
 
-    // The domains come first, so that each generated one is named after its service.
+    // The domains come first, so that each generated one is named after the service at its root.
+    let mut domains: Vec<_> = file.list("domains").iter().enumerate().collect();
+    domains.sort_by_key(|(_, domain)| !path_of(domain).is_empty());
+
     let mut addresses = Addresses::new();
-    for (number, domain) in file.list("domains").iter().enumerate() {
+    for (number, domain) in domains {
+        template.check_keys(domain)?;
         template.service = text_of(domain.get("serviceName"));
         let host = domain.get("host").and_then(Value::as_str).unwrap_or("${domain}");
         let host = template.expand(&format!("domain_{number}"), host, 0)?;
         let port = template.expand("port", &text_of(domain.get("port")), 0)?.parse().ok();
-        let path = text_of(domain.get("path")).trim_end_matches('/').to_owned();
-        addresses.push((template.service.clone(), Domain { host, path, port }));
+        addresses.push((template.service.clone(), Domain { host, path: path_of(domain), port }));
     }
 
-    let mut lines = Vec::new();
-    for entry in file.list("env").iter().chain(file.config.get("env")) {
-        match entry {
-            Value::String(line) => lines.push(line.clone()),
-            Value::Table(table) => {
-                lines.extend(table.iter().map(|(name, value)| format!("{name}={}", text_of(Some(value)))))
-            }
-            _ => {}
-        }
-    }
     let mut env = String::new();
-    for line in lines {
+    for line in file.env_lines() {
         env += &template.expand(&format!("env_{}", line.split('=').next().unwrap_or_default()), &line, 0)?;
         env.push('\n');
     }
@@ -110,6 +133,26 @@ impl Template<'_, '_> {
         Position::of_offset(self.path, self.text, self.text.find(part).unwrap_or_default())
     }
 
+    fn check_keys(&mut self, domain: &Value) -> Result<()> {
+        for (key, value) in domain.as_table().into_iter().flatten() {
+            let changes_path = match key.as_str() {
+                "serviceName" | "host" | "port" | "path" => continue,
+                "stripPath" => value.as_bool() == Some(true) && !path_of(domain).is_empty(),
+                "internalPath" => !matches!(value.as_str(), Some("" | "/")),
+                _ => false,
+            };
+
+            // The search for a key's line counts, so that thousands of unknown keys end at the limit of the file's size.
+            let at = self.locate(key);
+            self.reader.spend(self.text.len(), &at)?;
+            if changes_path {
+                return Err(at.says(format!("{key} is refused: the routers pass a request's path on unchanged")));
+            }
+            self.reader.note(&at, format!("the key {key} of a domain has no effect"));
+        }
+        Ok(())
+    }
+
     /// Replaces the variables and generators in the value of `owner`. Other expressions stay, for Compose or for a shell.
     fn expand(&mut self, owner: &str, text: &str, depth: usize) -> Result<String> {
         if depth > MAX_DEPTH {
@@ -137,7 +180,7 @@ impl Template<'_, '_> {
     }
 
     fn variable(&mut self, name: &str, depth: usize) -> Result<String> {
-        if let Some(value) = self.reader.input.variables.get(name).or(self.values.get(name)) {
+        if let Some(value) = self.values.get(name).or(self.reader.input.variables.get(name)) {
             return Ok(value.clone());
         }
         let value = self.expand(name, &text_of(self.file.variables.get(name)), depth + 1)?;

@@ -29,7 +29,7 @@ fn a_key_without_effect_is_reported() {
         "logging: {driver: none}",
         "deploy: {mode: global}",
         "volumes: [/etc/localtime:/etc/localtime]",
-        "ports: [53/udp]",
+        "ports: [53/sctp]",
     ] {
         let (reading, _) = Project::web(line).read();
         assert_eq!((reading.refusals.len(), reading.notes.len(), reading.notes[0].line), (0, 1, 4), "{line}");
@@ -96,6 +96,18 @@ fn a_port_for_development_becomes_public_only_after_a_question() {
 }
 
 #[test]
+fn a_udp_port_needs_an_approval_of_its_own() {
+    let mut project = Project::web("ports: [53:53, 53:53/udp, 80:80, {target: 80, protocol: udp}]");
+    project.approved.insert("web:53".into());
+    let questions: Vec<_> = project.read().0.questions.into_iter().map(|question| question.id).collect();
+    assert_eq!(questions, ["web:80/udp", "web:53/udp"]);
+
+    project.approved = ["web:53/udp".into()].into();
+    let app = project.app("web");
+    assert_eq!((app.tcp_ports, app.udp_ports), ([].into(), [53].into()));
+}
+
+#[test]
 fn one_line_replaces_a_stock_database_and_redirects_its_users() {
     let mut project = Project::compose(
         "services:
@@ -120,4 +132,9 @@ fn one_line_replaces_a_stock_database_and_redirects_its_users() {
 fn a_list_may_close_right_below_its_key() {
     let spread = Project::web("command: [\n      a,\n      b\n    ]").app("web");
     assert_eq!(spread.processes["app"].command, Project::web("command: [a, b]").app("web").processes["app"].command);
+}
+
+#[test]
+fn a_value_with_the_tag_of_a_string_is_text() {
+    assert_eq!(Project::web("environment: {DRIVER: !!str null}").app("web").env["DRIVER"], "null");
 }

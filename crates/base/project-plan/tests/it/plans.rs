@@ -75,6 +75,17 @@ fn a_renamed_service_is_refused_instead_of_getting_an_empty_volume() {
 }
 
 #[test]
+fn an_app_cannot_trade_its_own_volume_for_a_shared_one_in_one_apply() {
+    let file = "apps.a = { image = 'a', processes.web.volumes.'/a'.name = 'files' }
+apps.b = { image = 'b', processes.web.volumes.'/own' = {} }";
+    let mut project = Project::with("flynn.toml", file);
+    project.apply();
+
+    project.write("flynn.toml", file.replace("'/own' = {}", "'/b'.name = 'files'"));
+    project.assert_refused("b has volumes of its own");
+}
+
+#[test]
 fn a_removed_service_is_stopped_and_keeps_its_volume() {
     let mut project = shop();
     project.write("compose.yaml", "services: {other: {image: a}}");

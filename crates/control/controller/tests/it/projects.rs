@@ -1,10 +1,11 @@
 //! The rights to a project, and what an apply leaves behind. Without hosts, only apps without jobs can be applied.
 
-use flynn_project_types::{Applied, Entry, Plan, Project};
+use flynn_project_types::{Applied, Entry, Plan, Project, Template};
 use flynn_test_controller::{Caller, Company, MARKER, id_of};
 use flynn_test_support::{timeout, wait};
 use flynn_types::operation::{Operation, OperationState};
 use flynn_types::project::{BORROWED_VOLUMES, VOLUME_OWNER};
+use flynn_types::router::Route;
 use serde_json::{Value, json};
 
 const BLOG: &str = "secrets.KEY.generate = 32\n[apps.web]\npublic = true\nsecrets = ['KEY']\nenv.LEVEL = 'info'\n";
@@ -123,4 +124,56 @@ async fn a_domain_keeps_its_policy_in_another_app_and_a_renamed_private_app_stay
 
     company.controller.put("/apps/blog-old/name", &json!({ "name": "hidden" })).await.json::<Value>();
     assert_eq!(admin.get("/apps/hidden/routes").await.json::<Value>(), json!([]));
+}
+
+#[tokio::test]
+async fn a_voice_server_gets_one_port_for_tcp_and_udp_and_keeps_each_protocol() {
+    let company = Company::new().await;
+    let admin = company.member("admin", "web", "admin").await;
+    let file = "[apps.web]\napp = 'shop'\nprocesses.web.count = 0\ntcp_ports = [64738]\nudp_ports = [64738, 9987]";
+    let mut first = request(file);
+    first["approve"] = json!(["app/shop"]);
+    apply(&admin, first).await;
+
+    let routes: Vec<Route> = admin.get("/apps/shop/routes").await.json();
+    let [tcp, udp, other] = ["shop-port-64738", "shop-udp-64738", "shop-udp-9987"]
+        .map(|service| routes.iter().find(|route| route.service == service).unwrap());
+    assert_eq!((tcp.is_udp(), udp.is_udp(), udp.port), (false, true, tcp.port));
+    assert_ne!(other.port, udp.port);
+
+    let foreign = json!({ "type": "tcp", "service": "other-web", "port": other.port });
+    company.controller.post("/apps/other/routes", &foreign).await.says(409, "Duplicate route");
+
+    // An older client sends only the fields that it knows.
+    let update = json!({ "type": "tcp", "service": other.service, "port": 3400 });
+    assert!(admin.put(&format!("/apps/shop/routes/tcp/{}", other.id), update).await.json::<Route>().is_udp());
+    assert_eq!(admin.post("/project-plans", request(file)).await.json::<Plan>().changes, []);
+}
+
+#[tokio::test]
+async fn a_plan_whose_build_gets_a_generated_secret_can_be_confirmed() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let file = "secrets.KEY.generate = 32\napps.web.build = { git = 'https://example.com/blog', args.KEY = '${KEY}' }";
+
+    let shown: Plan = developer.post("/project-plans", request(file)).await.json();
+    let confirmed: Plan = developer.post("/project-plans", request(file)).await.json();
+    assert_ne!(shown.changes, confirmed.changes);
+    assert_eq!(shown.digest, confirmed.digest);
+}
+
+#[tokio::test]
+async fn a_new_cluster_offers_templates_that_need_no_value_and_no_upload() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let templates: Vec<Template> = developer.get("/templates").await.json();
+    assert!(!templates.is_empty());
+
+    for Template { catalogue, name, description } in templates {
+        let plan: Plan =
+            developer.post("/project-plans", json!({ "template": format!("{catalogue}/{name}") })).await.json();
+        assert!(plan.refusals.is_empty() && plan.uploads.is_empty(), "{plan:?}");
+        assert!(plan.changes.iter().any(|change| change.setting == "code"), "{plan:?}");
+        assert_ne!(description, "");
+    }
 }

@@ -126,6 +126,7 @@ pub async fn update(
         ..old.clone()
     };
 
+    rules::keep_udp(&mut route, &old)?;
     rules::check_names(&mut route, Some(&old))?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;

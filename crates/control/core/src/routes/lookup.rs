@@ -15,6 +15,7 @@ pub fn parent_ref(app: &App) -> String {
 pub fn address(route: &Route) -> String {
     match route.kind {
         RouteKind::Http => format!("{}{}", route.domain, route.path),
+        RouteKind::Tcp if route.is_udp() => format!("of the UDP port {}", route.port),
         RouteKind::Tcp => format!("of the TCP port {}", route.port),
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn normalize(route: &mut Route) -> Result<()> {
     if !["", "http1", "h2c"].contains(&route.backend_protocol.as_str()) {
         return Err(invalid("backend_protocol", "must be http1 or h2c"));
     }
-    if !["", "v1", "v2"].contains(&route.proxy_protocol.as_str()) {
+    if !route.is_udp() && !["", "v1", "v2"].contains(&route.proxy_protocol.as_str()) {
         return Err(invalid("proxy_protocol", "must be v1 or v2"));
     }
     if route.kind == RouteKind::Tcp {
@@ -71,6 +71,18 @@ pub(super) fn normalize(route: &mut Route) -> Result<()> {
         route.path.push('/');
     }
     if route.path.starts_with('/') { Ok(()) } else { Err(invalid_route(route, "the path must begin with a slash")) }
+}
+
+/// Go Flynn's client drops the fields that it does not know. Its update must not turn a UDP route into a public TCP port.
+pub(super) fn keep_udp(route: &mut Route, old: &Route) -> Result<()> {
+    if !old.is_udp() || route.is_udp() {
+        return Ok(());
+    }
+    if !route.proxy_protocol.is_empty() {
+        return Err(invalid("", "a UDP route cannot send a PROXY header"));
+    }
+    Route::UDP.clone_into(&mut route.proxy_protocol);
+    Ok(())
 }
 
 /// Only system apps may route to platform services: hosts and databases trust any client that reaches them.
@@ -147,9 +159,11 @@ async fn check(
     if route.kind == RouteKind::Tcp {
         let taken_by_router = ports.http.contains(&route.port) || ports.https.contains(&route.port);
         if RESERVED.contains(&route.port) || taken_by_router {
-            return Err(conflict(route, "Port reserved for HTTP/HTTPS traffic"));
+            let reason =
+                if route.is_udp() { "Port reserved for the platform" } else { "Port reserved for HTTP/HTTPS traffic" };
+            return Err(conflict(route, reason));
         }
-        let is_taken = store::route::has_tcp(change.sql(), route.port, id).await?;
+        let is_taken = store::route::is_port_taken(change.sql(), route, id).await?;
         return if is_taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) };
     }
     if route.port != 0 {

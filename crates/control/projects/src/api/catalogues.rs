@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use crate::fetch;
+use crate::{fetch, templates};
 
 const MAX_NAME_LEN: usize = 40;
 
@@ -40,11 +40,7 @@ pub(super) fn endpoints() -> Endpoints {
 }
 
 async fn templates(State(api): State<ApiState>) -> Result<Json<Vec<Template>>> {
-    let select = sqlx::query_as(
-        "SELECT c.name, t.name, description FROM templates t JOIN catalogues c ON c.id = catalogue_id ORDER BY 2, 1",
-    );
-    let rows = select.fetch_all(&mut *api.sql().await?).await?;
-    Ok(Json(rows.into_iter().map(|(catalogue, name, description)| Template { catalogue, name, description }).collect()))
+    templates::list(&mut *api.sql().await?).await.map(Json)
 }
 
 async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Catalogue>>> {
@@ -68,7 +64,14 @@ async fn add(
             format!("the name of a catalogue has up to {MAX_NAME_LEN} lower-case letters, digits and dashes"),
         ));
     }
+    if name == templates::OWN_CATALOGUE {
+        return Err(invalid("", format!("Flynn's own templates have the name {name}: choose another one")));
+    }
+
     let (url, branch) = (settings.url.trim().to_owned(), settings.branch);
+    if url.contains('@') || url.starts_with("ssh:") {
+        return Err(invalid("", "a catalogue must be readable without credentials: give its public https:// address"));
+    }
     flynn_builds::source::check_git(&url, &branch)?;
 
     let remote = Remote { url: url.clone(), reference: branch.clone(), ..Remote::default() };

@@ -82,10 +82,13 @@ async fn describe(api: &ApiState, sql: &mut PgConnection, caller: &Caller, store
                 .collect(),
             ..summaries.remove(&app.id).unwrap_or_default()
         };
+        let (udp, tcp): (Vec<_>, Vec<_>) =
+            routes.iter().filter(|route| route.kind == RouteKind::Tcp).partition(|route| route.is_udp());
         project.apps.push(ProjectApp {
             service: service.clone(),
             runs_once: stored.applied.description.apps.get(service).is_some_and(|app| app.run_once),
-            tcp_ports: routes.iter().filter(|route| route.kind == RouteKind::Tcp).map(|route| route.port).collect(),
+            tcp_ports: tcp.iter().map(|route| route.port).collect(),
+            udp_ports: udp.iter().map(|route| route.port).collect(),
             summary,
         });
 

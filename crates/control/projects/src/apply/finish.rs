@@ -11,6 +11,7 @@ use flynn_project_types::receiver::ImageSettings;
 use flynn_store::{self as store, Change, HasUuid as _, Result};
 use flynn_types::controller::{App, EventType, Schedule};
 use flynn_types::id::AppId;
+use flynn_types::network::TCP_ROUTE_PORTS;
 use flynn_types::router::{Route, RouteKind};
 
 use super::step::Step;
@@ -25,7 +26,7 @@ impl Step<'_> {
         for service in self.notes.apps.keys() {
             let live = &cluster.apps[service];
             let target = self.target(&cluster, service).state(live, None);
-            let app = store::app::lock(change.sql(), &self.project.member(service)?.owned.app.id).await?;
+            let app = self.app_locked(&mut change, service).await?;
 
             self.set_mounts(&mut change, &app, &target.mounts).await?;
             table::set_short_names(change.sql(), app.uuid()?, &target.short_names).await?;
@@ -80,7 +81,7 @@ impl Step<'_> {
                     _ => removed.push(route),
                 }
             }
-            added.extend(missing.into_iter().map(|(address, service)| (address, (app, service))));
+            added.extend(missing.into_iter().map(|(address, service)| (address, (app, target, service))));
         }
 
         removed.sort_by_key(|route| std::cmp::Reverse(route.path.len()));
@@ -95,7 +96,7 @@ impl Step<'_> {
         }
 
         let has_acme = store::acme::config(change.sql()).await?.object.enabled;
-        for (address, (app, service)) in added {
+        for (address, (app, target, service)) in added {
             let mut route = Route { kind: RouteKind::Tcp, service, ..Route::default() };
             let (policy, predecessor) = predecessors.remove(&address).unzip();
             if let Some(predecessor) = predecessor {
@@ -104,6 +105,8 @@ impl Step<'_> {
                 if !route.managed_certificate_domain.is_empty() {
                     route = route.without_key();
                 }
+            } else if let Address::Udp { .. } = address {
+                route.proxy_protocol = Route::UDP.to_owned();
             } else if let Address::Http { domain, path } = address {
                 let is_own_domain = !domain.ends_with(&format!(".{}", self.api.config.default_route_domain));
                 if has_acme
@@ -115,6 +118,10 @@ impl Step<'_> {
                 }
                 route = Route { kind: RouteKind::Http, domain, path: format!("{path}/"), ..route };
             }
+            if route.kind == RouteKind::Tcp {
+                route.port = self.port_of_other_protocol(change, app, target, &route).await?.unwrap_or_default();
+            }
+
             let drains = store::route::drains(change.sql(), &route.service, None).await?.unwrap_or(true);
             let created =
                 Box::pin(routes::insert(self.api, change, Some(&self.caller), app, route, Some(drains))).await?;
@@ -123,6 +130,27 @@ impl Step<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the public port that already leads to the same port of the app. Clients expect TCP and UDP at one number.
+    async fn port_of_other_protocol(
+        &self,
+        change: &mut Change,
+        app: &App,
+        target: &AppState,
+        new: &Route,
+    ) -> Result<Option<u16>> {
+        let Some(inner_port) = target.port_of(&new.service) else { return Ok(None) };
+        let mut routes = store::route::list(change.sql(), Some(&routes::parent_ref(app))).await?;
+        routes.retain(|route| route.kind == RouteKind::Tcp);
+        let (same, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| route.is_udp() == new.is_udp());
+
+        let Some(other) = others.iter().find(|route| target.port_of(&route.service) == Some(inner_port)) else {
+            return Ok(None);
+        };
+        let is_free = same.iter().all(|route| route.port != other.port);
+        let is_allowed = TCP_ROUTE_PORTS.contains(&other.port) || self.caller.is_admin();
+        Ok((is_free && is_allowed).then_some(other.port))
     }
 }
 

@@ -46,7 +46,9 @@ impl Step<'_> {
 
             let mut change = self.api.change().await?;
             let app = self.set(&mut change, service, &settings).await?;
-            publish::check_size(change.sql()).await?;
+            if settings.short_names != live.state.short_names {
+                publish::check_size(change.sql()).await?;
+            }
             for id in code.map(|code| code.release.artifact_ids).unwrap_or_default() {
                 store::artifact::record_upload(change.sql(), ArtifactUuid::parse(&id)?, &self.caller.name).await?;
             }
@@ -70,9 +72,13 @@ impl Step<'_> {
         Box::pin(releases::create(self.api, &self.caller, release, options)).await.map(drop)
     }
 
-    /// Gives an app the settings of a snapshot, except for its release and its counts.
+    pub(super) async fn app_locked(&self, change: &mut Change, service: &str) -> Result<App> {
+        store::app::lock(change.sql(), &self.project.member(service)?.owned.app.id).await
+    }
+
+    /// Applies a snapshot's settings to an app, except for the release and the counts.
     pub(super) async fn set(&self, change: &mut Change, service: &str, settings: &Snapshot) -> Result<App> {
-        let mut app = store::app::lock(change.sql(), &self.project.member(service)?.owned.app.id).await?;
+        let mut app = self.app_locked(change, service).await?;
         if (app.deploy_timeout, &app.strategy) != (settings.deploy_timeout, &settings.strategy) {
             app = App { deploy_timeout: settings.deploy_timeout, strategy: settings.strategy.clone(), ..app };
             store::app::update(change.sql(), &app).await?;

@@ -130,10 +130,6 @@ impl Step<'_> {
         Ok(())
     }
 
-    async fn app_locked(&self, change: &mut Change, service: &str) -> Result<flynn_types::controller::App> {
-        store::app::lock(change.sql(), &self.project.member(service)?.owned.app.id).await
-    }
-
     /// Returns the transaction that begins a deployment, and that deployment's id.
     async fn deploy(&self, caller: &Caller, service: &str, from: &str, to: &str) -> Result<(Change, String)> {
         self.wait_for_other_deployments(service).await?;

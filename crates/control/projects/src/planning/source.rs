@@ -7,11 +7,9 @@ use flynn_project_file::{Input, Reading};
 use flynn_project_types::receiver::{Fetch, Remote};
 use flynn_project_types::{MAX_ROUNDS, PlanRequest, SourceTree};
 use flynn_store::{Result, invalid};
-use flynn_types::error::ApiError;
-use sqlx::types::Json;
 
-use crate::fetch;
 use crate::table::StoredProject;
+use crate::{fetch, templates};
 
 #[derive(Clone, Default)]
 pub(super) struct Source {
@@ -36,24 +34,8 @@ impl Source {
         }
 
         let (catalogue, name) = template.split_once('/').unwrap_or(("", &template));
-        let select = sqlx::query_as(
-            "SELECT c.name, source FROM templates t JOIN catalogues c ON c.id = catalogue_id
-             WHERE t.name = $2 AND $1 IN ('', c.name) ORDER BY 1",
-        );
-        let found: Vec<(String, Json<SourceTree>)> =
-            select.bind(catalogue).bind(name).fetch_all(&mut *api.sql().await?).await?;
-        match &found[..] {
-            [] => {
-                Err(ApiError::object_not_found(format!("there is no template {template}: `flynn template` lists all"))
-                    .into())
-            }
-            [(_, tree)] => {
-                Ok(Self { tree: tree.0.clone(), default_name: name.to_owned(), variables, ..Self::default() })
-            }
-            [(one, _), (other, _), ..] => {
-                Err(invalid("", format!("choose a catalogue: {one}/{name} or {other}/{name}")))
-            }
-        }
+        let tree = templates::find(&mut *api.sql().await?, catalogue, name).await?;
+        Ok(Self { tree, default_name: name.to_owned(), variables, ..Self::default() })
     }
 
     /// A large file takes too long for a thread that serves requests.

@@ -152,7 +152,7 @@ async fn processes_that_start_at_once_on_an_empty_database_wait_for_each_other()
         }
         let migrated = futures_util::future::join_all(connections.iter_mut().map(migrate)).await;
         assert!(migrated.iter().all(Result::is_ok), "{migrated:?}");
-        assert_eq!(ids(&database).await.len(), 79);
+        assert_eq!(ids(&database).await.len(), 80);
     }
     let database = Database::empty().await;
     let one = Controller::start_in(database.clone(), Mode::Standalone, |_| {}).await;

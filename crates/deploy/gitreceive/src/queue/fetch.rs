@@ -1,8 +1,10 @@
 //! Turns a git address, an image or an example into code for the pipeline.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use flynn_project_types::Entry;
 use flynn_project_types::receiver::Remote;
 use flynn_types::controller::{App, release_meta};
 use flynn_types::source::{BuildAssignment, SourceKind};
@@ -114,15 +116,32 @@ async fn export(
 }
 
 pub(super) fn pack(files: &[(&str, &str)], to: &Path) -> io::Result<()> {
+    pack_entries(&files.iter().map(|(name, content)| ((*name).to_owned(), Entry::file(content))).collect(), to)
+}
+
+pub(super) fn pack_entries(files: &BTreeMap<String, Entry>, to: &Path) -> io::Result<()> {
     let mut tar = tar::Builder::new(std::fs::File::create(to)?);
-    for (name, content) in files {
+    let mut append = |name: &str, kind, mode, content: &[u8]| {
         let mut header = tar::Header::new_gnu();
+        header.set_entry_type(kind);
         header.set_size(content.len() as u64);
-        header.set_mode(0o644);
+        header.set_mode(mode);
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(chrono::Utc::now().timestamp().unsigned_abs());
-        tar.append_data(&mut header, name, content.as_bytes())?;
+        tar.append_data(&mut header, name, content)
+    };
+
+    let mut folders = BTreeSet::new();
+    for (name, entry) in files {
+        for (end, _) in name.match_indices('/') {
+            if folders.insert(&name[..end]) {
+                append(&name[..=end], tar::EntryType::Directory, 0o755, &[])?;
+            }
+        }
+
+        let content = entry.content().ok_or(io::ErrorKind::InvalidData)?;
+        append(name, tar::EntryType::Regular, if entry.is_executable { 0o755 } else { 0o644 }, &content)?;
     }
     tar.finish()
 }

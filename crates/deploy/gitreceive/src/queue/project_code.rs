@@ -79,6 +79,8 @@ async fn source(
                 .flatten()
                 .map_err(ScanError::Read)?;
         }
+    } else if !order.files.is_empty() {
+        fetch::pack_entries(&order.files, &tar).map_err(ScanError::Read)?;
     } else if order.image.is_empty() {
         download(config, &order.upload, &tar).await?;
     } else {

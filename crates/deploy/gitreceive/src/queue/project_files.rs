@@ -29,14 +29,21 @@ pub(crate) async fn fetch(config: &Config, request: Fetch) -> Result<Fetched, So
     Ok(Fetched { commit, tree })
 }
 
+/// A template may mount the pictures of its subfolders. A template in Flynn's format may mount any of its files.
+fn is_decoration(name: &str, own_templates: &BTreeSet<String>) -> bool {
+    let (template, file) = name.split_once('/').unwrap_or(("", name));
+    let ending = file.rsplit('.').next().unwrap_or_default().to_lowercase();
+    SKIPPED_ENDINGS.contains(&ending.as_str()) && !file.contains('/') && !own_templates.contains(template)
+}
+
 fn read(tar: &Path, folder: &Path, mut request: Fetch) -> io::Result<SourceTree> {
     tar::Archive::new(File::open(tar)?).unpack(folder)?;
     let checkout = Checkout::new(folder, BTreeSet::new())?;
     for folder in &request.template_folders {
         let mut names = checkout.files_in(folder)?;
-        names.retain(|name| {
-            !SKIPPED_ENDINGS.contains(&name.rsplit('.').next().unwrap_or_default().to_lowercase().as_str())
-        });
+        let own_templates: BTreeSet<_> =
+            names.iter().filter_map(|name| name.strip_suffix("/flynn.toml")).map(str::to_owned).collect();
+        names.retain(|name| !is_decoration(name, &own_templates));
         request.needs.entries.extend(names.iter().map(|name| format!("{folder}/{name}")));
     }
 
@@ -53,4 +60,15 @@ fn read(tar: &Path, folder: &Path, mut request: Fetch) -> io::Result<SourceTree>
     }
     checkout.supply(&request.needs, &mut tree)?;
     Ok(tree)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_keeps_the_pictures_that_it_may_mount() {
+        let names = ["wiki/logo.PNG", "wiki/html/logo.png", "wiki/template.toml", "own/logo.svg"];
+        assert_eq!(names.map(|name| is_decoration(name, &["own".into()].into())), [true, false, false, false]);
+    }
 }

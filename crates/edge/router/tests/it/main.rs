@@ -30,4 +30,5 @@ mod route_file;
 mod smuggling;
 mod tcp;
 mod tls;
+mod udp;
 mod upgrades;
