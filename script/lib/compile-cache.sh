@@ -48,7 +48,8 @@ input_digest() { # DEPENDENCY_FILE COMMAND...
   shift
   {
     {
-      printf '%s\n' "$@" | grep -v '^--diagnostic-width='
+      # Cargo does not compile a crate again for another format of messages, so such an entry would never be replaced.
+      printf '%s\n' "$@" | grep -vE '^--(diagnostic-width|json)='
       list_sources "$dependency_file" | xargs --delimiter='\n' sha256sum || exit
       if [ ${#crate_files[@]} != 0 ]; then cksum "${crate_files[@]}"; fi || exit
       describe_unlisted_inputs "$@"

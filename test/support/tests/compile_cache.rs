@@ -61,7 +61,8 @@ fn a_second_clone_compiles_nothing_unless_the_cache_is_damaged() {
     let machine = Machine::new();
     let first = machine.check_out(&[]);
     let saving_times = || machine.shell(&first, "stat --format=%y ../flynn/crates/*/digest");
-    assert_eq!(machine.run_app(&first), "cod");
+    // The format of the messages is no input.
+    assert_eq!(machine.shell(&first, "dev_cargo run --quiet --message-format short"), "cod");
     let before = saving_times();
 
     let second = machine.check_out(&[]);
