@@ -17,13 +17,16 @@ const END: &str = "end";
 
 /// Writes `path` to a stream. Symbolic links inside of a directory stay links.
 pub fn pack(path: &Path, to: impl Write) -> io::Result<()> {
-    let path = path.canonicalize()?;
+    pack_without_following(&path.canonicalize()?, to)
+}
+
+fn pack_without_following(path: &Path, to: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(to);
     archive.follow_symlinks(false);
-    if path.is_dir() {
-        archive.append_dir_all(ROOT, &path)?;
+    if is_directory(path) {
+        archive.append_dir_all(ROOT, path)?;
     } else {
-        archive.append_path_with_name(&path, ROOT)?;
+        archive.append_path_with_name(path, ROOT)?;
     }
 
     let mut end = tar::Header::new_gnu();
@@ -34,33 +37,59 @@ pub fn pack(path: &Path, to: impl Write) -> io::Result<()> {
 }
 
 /// Reads a stream of [`pack`] into `destination`, or into `destination/name` if that is an existing directory.
-pub fn unpack(mut from: impl Read, destination: &Path, name: &OsStr) -> io::Result<()> {
+pub fn unpack(from: impl Read, destination: &Path, name: &OsStr) -> io::Result<()> {
     let destination = std::path::absolute(destination)?;
     let (parent, target) = match destination.parent() {
         Some(parent) if !destination.is_dir() => (parent, destination.clone()),
         _ => (destination.as_path(), destination.join(name)),
     };
 
+    // An existing target may be a volume, whose parent has less room or belongs to another user.
+    let staging = stage(from, if is_directory(&target) { &target } else { parent })?;
+    merge(staging.path().join(ROOT), target)
+}
+
+/// Reads a whole stream into a temporary directory below `parent`.
+fn stage(mut from: impl Read, parent: &Path) -> io::Result<tempfile::TempDir> {
     let staging = tempfile::Builder::new().prefix(".flynn-cp").tempdir_in(parent)?;
     tar::Archive::new(&mut from).unpack(staging.path())?;
     io::copy(&mut from, &mut io::sink())?;
     if !staging.path().join(END).exists() {
         return Err(io::Error::other("the copy was cut off"));
     }
-    merge(staging.path().join(ROOT), target)
+    Ok(staging)
+}
+
+fn is_directory(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
 /// Moves `from` to `to`. Other files in an existing directory stay. No symbolic link is followed.
 fn merge(from: PathBuf, to: PathBuf) -> io::Result<()> {
-    let is_directory = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
     if !is_directory(&from) || !is_directory(&to) {
-        return fs::rename(from, to);
+        return move_entry(&from, &to);
     }
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         merge(entry.path(), to.join(entry.file_name()))?;
     }
     Ok(())
+}
+
+/// Like a rename, but also works into a volume that is mounted below the destination.
+fn move_entry(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(err) if err.kind() == io::ErrorKind::CrossesDevices => {}
+        result => return result,
+    }
+
+    let (reader, writer) = io::pipe()?;
+    let staging = std::thread::scope(|scope| {
+        // A failure of this thread cuts the stream off, which the reader reports.
+        scope.spawn(|| pack_without_following(from, writer));
+        stage(reader, to.parent().unwrap_or(to))
+    })?;
+    fs::rename(staging.path().join(ROOT), to)
 }
 
 #[cfg(test)]
