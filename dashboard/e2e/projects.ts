@@ -22,7 +22,7 @@ async function openTheShop({ admin }: Story) {
   const apps = section(admin, "Apps");
   await admin.check("project", apps);
   const services = await apps.locator("td[data-title=Service]").allTextContents();
-  assert.deepEqual(services, ["db", "migrate", "web", "worker"]);
+  assert.deepEqual(services, ["db", "migrate", "proxy", "web", "worker"]);
 }
 
 async function pasteAFileThatIsRefused({ admin }: Story) {

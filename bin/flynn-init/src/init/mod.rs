@@ -15,6 +15,7 @@ pub(crate) mod health_command;
 mod hosts;
 mod job;
 mod new_volume;
+mod nginx;
 mod options;
 mod orphans;
 
@@ -82,6 +83,8 @@ struct Init {
     exec_listener: Option<OwnedFd>,
     /// Set when deregistration of the services starts.
     deregister_deadline: Option<Instant>,
+    /// The end of [`JobOptions::stop_delay`], while that delay runs.
+    serves_until: Option<Instant>,
     /// Runs once the services are deregistered.
     deferred: Vec<DeferredAction>,
     stop: Stop,
@@ -135,6 +138,7 @@ impl Init {
             services: None,
             exec_listener: None,
             deregister_deadline: None,
+            serves_until: None,
             deferred: Vec::new(),
             stop: Stop::NotRequested,
         };
@@ -209,7 +213,8 @@ impl Init {
                     return Ok(self.handle_lost_monitor());
                 }
             }
-            if self.is_deregistered() {
+            self.serves_until.take_if(|end| *end <= Instant::now());
+            if self.is_deregistered() && self.serves_until.is_none() {
                 for action in std::mem::take(&mut self.deferred) {
                     self.run_deferred(action);
                 }
@@ -228,7 +233,7 @@ impl Init {
         let exec_position = fds.len();
         fds.extend(self.exec_listener.iter().map(|listener| PollFd::new(listener, PollFlags::IN)));
         let is_waiting = !self.deferred.is_empty() || matches!(self.job, Phase::Exiting(_));
-        let deadline = self.deregister_deadline.filter(|_| is_waiting);
+        let deadline = self.serves_until.or(self.deregister_deadline).filter(|_| is_waiting);
         let timeout = match self.stop {
             Stop::Terminating(_) => Some(orphans::POLL_INTERVAL),
             _ => deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())),
@@ -324,6 +329,9 @@ impl Init {
     }
 
     fn start_services(&self) -> io::Result<Option<Services>> {
+        if self.options.like_docker {
+            nginx::reload_after_changes()?;
+        }
         let health = self.options.health.clone().map(|health| health_command::watch(&self.config, health));
         services::start(&self.config, health.transpose()?)
     }
@@ -380,6 +388,7 @@ impl Init {
             self.deregister_deadline = Some(Instant::now() + DEREGISTER_TIMEOUT);
             if let Some(services) = &self.services {
                 services.deregister();
+                self.serves_until = Some(Instant::now() + self.options.stop_delay());
             }
         }
     }

@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,13 @@ pub const EMPTY_VOLUMES: &str = "FLYNN_EMPTY_VOLUMES";
 pub const IMAGE_PATH: &str = "/.container-image";
 /// A volume has this file while it gets the files of the image, so that the next start finishes an interrupted copy.
 pub const COPY_MARKER: &str = ".flynn-copying";
+
+/// A host resolves this name to a digest of the addresses of those services of a project that the job uses.
+pub const PEERS_DIGEST_NAME: &str = "peers.project.invalid";
+/// How often a job with nginx resolves [`PEERS_DIGEST_NAME`].
+pub const PEERS_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Leaves time for a few such polls, and for nginx's reload.
+const STOP_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -80,6 +88,12 @@ impl JobOptions {
     pub fn of(env: &BTreeMap<String, String>) -> Result<Self, String> {
         let Some(text) = env.get(VARIABLE) else { return Ok(Self::default()) };
         serde_json::from_str(text).map_err(|err| format!("the variable {VARIABLE} is invalid: {err}"))
+    }
+
+    /// Returns how long the job goes on serving after it begins to deregister, because its project may still use its address. The
+    /// successor of a job with volumes waits for its end, so such a job stops at once.
+    pub fn stop_delay(&self) -> Duration {
+        if self.like_docker && self.volumes.is_empty() { STOP_DELAY } else { Duration::ZERO }
     }
 
     pub fn store_in(&self, env: &mut BTreeMap<String, String>) {

@@ -36,11 +36,11 @@ pub fn templates(repository: &SourceTree) -> BTreeMap<String, TemplateSource> {
                 let folder = format!("blueprints/{name}");
                 let meta = repository.entries.get(&format!("{folder}/meta.json")).map(text_of).unwrap_or_default();
                 let meta: serde_json::Value = serde_json::from_str(&meta).unwrap_or_default();
-                (name, meta["description"].as_str().unwrap_or_default().to_owned(), repository.files_in(&folder))
+                (name, meta["description"].as_str().unwrap_or_default().to_owned(), repository.entries_in(&folder))
             }
             ["templates", name, "flynn.toml"] => {
                 let file: Description = toml::from_str(&text_of(entry)).unwrap_or_default();
-                (name, file.description, repository.files_in(&format!("templates/{name}")))
+                (name, file.description, repository.entries_in(&format!("templates/{name}")))
             }
             _ => continue,
         };

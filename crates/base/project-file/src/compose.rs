@@ -21,9 +21,6 @@ use crate::templates::{coolify, dokploy};
 use crate::yaml::{Node, Value};
 use crate::{check, dotenv, yaml};
 
-/// These images resolve a name only at their start, and a new job has a new address.
-const PROXIES: [&str; 4] = ["nginx", "nginx-unprivileged", "openresty", "haproxy"];
-
 pub(crate) fn read(reader: &mut Reader<'_>, files: &[String]) -> Result<()> {
     let context = load(reader, files)?;
     let document = &context.document;
@@ -137,8 +134,9 @@ fn connect(apps: &mut BTreeMap<String, AppSpec>, name: &str, node: &Node) -> Res
         own.depends_on.insert(other.to_owned());
     }
 
+    // HAProxy resolves a name only at its start, and a new job has a new address.
     let program = own.image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()).unwrap_or_default();
-    if PROXIES.contains(&program) {
+    if program == "haproxy" {
         own.restart_with.extend(own.depends_on.iter().cloned());
     }
     apps.insert(name.to_owned(), own);

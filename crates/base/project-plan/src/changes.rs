@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::goal::Goal;
 use crate::settings::{CODE, ROUTE, Setting, Settings, VARIABLE, VOLUME};
-use crate::state::{Cluster, LiveApp};
+use crate::state::{Cluster, LiveApp, attachment_name};
 use crate::target::{Target, mounts};
 
 #[derive(Debug, Default)]
@@ -135,6 +135,15 @@ impl Changes {
                 let command = format!("flynn -a {} volume resize {job_type} {path} SIZE", live.name);
                 self.notes.push((service.clone(), format!("a size holds only for a new volume: run `{command}`")));
             }
+        }
+
+        let described: BTreeSet<_> =
+            target.goal.description.databases.keys().map(|name| attachment_name(name)).collect();
+        for (_, database) in live.databases.iter().filter(|(name, _)| !described.contains(*name)) {
+            let command = format!("flynn -a {} resource remove {} {}", live.name, database.provider, database.id);
+            let text =
+                format!("it keeps a database that the file lacks, with its variables, until you run `{command}`");
+            self.notes.push((service.clone(), text));
         }
 
         let app = target.goal.description.apps.get(&service);

@@ -77,10 +77,14 @@ impl Entry {
 impl SourceTree {
     /// Returns the files below a folder, with their paths in it.
     pub fn files_in(&self, folder: &str) -> Vec<(&str, &Entry)> {
+        self.entries_in(folder).into_iter().filter(|(_, entry)| entry.kind == EntryKind::File).collect()
+    }
+
+    /// Like [`Self::files_in`], but also returns the entries without a content, such as files that are too large.
+    pub fn entries_in(&self, folder: &str) -> Vec<(&str, &Entry)> {
         let prefix = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         let following = self.entries.range(prefix.clone()..);
-        let below = following.map_while(|(path, entry)| Some((path.strip_prefix(&prefix)?, entry)));
-        below.filter(|(_, entry)| entry.kind == EntryKind::File).collect()
+        following.map_while(|(path, entry)| Some((path.strip_prefix(&prefix)?, entry))).collect()
     }
 
     /// Lets a complete tree, such as a template, build its own folders.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_project_file::catalogue::{self, TemplateSource};
-use flynn_project_types::{Entry, SourceTree, Template};
+use flynn_project_types::{Entry, EntryKind, MAX_FILE_BYTES, SourceTree, Template};
 use flynn_store::{Result, invalid};
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
@@ -76,6 +76,15 @@ pub(crate) async fn find(sql: &mut PgConnection, catalogue: &str, name: &str) ->
 }
 
 pub(crate) fn files_to_build(template: &SourceTree, folder: &str) -> Result<BTreeMap<String, Entry>> {
+    for (path, entry) in template.entries_in(folder) {
+        let problem = match entry.kind {
+            EntryKind::TooLarge => format!("is over {} KB: build it from a git address", MAX_FILE_BYTES >> 10),
+            EntryKind::Outside => "leads out of its catalogue".to_owned(),
+            _ => continue,
+        };
+        return Err(invalid("", format!("the template's file {path} {problem}")));
+    }
+
     let files = template.files_in(folder);
     let encoded_bytes: usize = files.iter().map(|(_, entry)| entry.base64.len()).sum();
     if encoded_bytes / 4 * 3 > MAX_BUILD_BYTES {

@@ -43,6 +43,15 @@ services:
       migrate:
         condition: service_completed_successfully
 
+  proxy:
+    image: ${REGISTRY}/postgres
+    entrypoint: nginx -e stderr -c /nginx.conf
+    ports:
+      - 80:80
+    volumes:
+      - ./nginx.conf:/nginx.conf:ro
+    depends_on: [web, worker]
+
   worker:
     image: ${REGISTRY}/busybox
     container_name: shop_worker

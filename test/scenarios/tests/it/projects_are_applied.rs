@@ -46,10 +46,13 @@ fn a_compose_file_is_applied_changed_drained_and_restored() {
     in_cluster(|platform, user, link| {
         run(platform, user, "first_apply");
 
-        let ((), load) = under_load(platform, "shop-web", || run(platform, user, "change_the_web_service"));
-        assert!(load.succeeded > 0 && load.failed.is_empty(), "{load:?}");
+        let change = || run(platform, user, "change_the_web_service");
+        let (((), direct), proxied) = under_load(platform, "shop-proxy", || under_load(platform, "shop-web", change));
+        for load in [direct, proxied] {
+            assert!(load.succeeded > 0 && load.failed.is_empty(), "{load:?}");
+        }
 
-        for step in ["broken_change", "drain", "restore", "second_project", "follow_a_branch"] {
+        for step in ["broken_change", "one_backend_is_down", "drain", "restore", "second_project", "follow_a_branch"] {
             run(platform, user, step);
         }
         run(platform, user, &format!("install_a_template '{}'", link.trim()));

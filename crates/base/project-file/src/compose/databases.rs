@@ -19,7 +19,7 @@ pub(super) fn image_name(image: &str) -> &str {
 
 fn engine_of(image: &str) -> Option<Engine> {
     // The first part of a name is a registry, such as a mirror, if it has a dot or a port.
-    let name = image_name(image);
+    let name = image_name(image).trim_start_matches("http://").trim_start_matches("https://");
     let name = name.split_once('/').filter(|(first, _)| first.contains(['.', ':'])).map_or(name, |(_, rest)| rest);
     match name.trim_start_matches("library/") {
         "postgres" => Some(Engine::Postgres),
@@ -61,9 +61,14 @@ fn replace(reader: &mut Reader<'_>, name: &str, engine: Engine, node: &Node) {
         let changed = replaced.redirect(app);
         if depends || !changed.is_empty() {
             app.databases.insert(name.to_owned());
-            let list = if changed.is_empty() { "none".to_owned() } else { Vec::from_iter(changed).join(", ") };
-            let text =
-                format!("{user} gets the variables of {name}, and these of its own are redirected there: {list}");
+            let text = if changed.is_empty() {
+                format!(
+                    "no variable of {user} names {name}, and that name no longer resolves: use the database's own variables"
+                )
+            } else {
+                let list = Vec::from_iter(changed).join(", ");
+                format!("{user} gets the variables of {name}, and these of its own are redirected there: {list}")
+            };
             reader.out.notes.push(node.at.says(text));
         }
     }
@@ -121,7 +126,7 @@ impl Replaced<'_> {
         let [host, user, password, database] =
             ["host", "user", "password", "database"].map(|field| self.reference(field));
         self.is_host(address).then(|| match self.engine {
-            Engine::Redis => format!("{scheme}://:{password}@{host}:6379{path}{query}"),
+            Engine::Redis => format!("{scheme}://default:{password}@{host}:6379{path}{query}"),
             _ if scheme.starts_with("jdbc:") => format!("{scheme}://{host}/{database}{query}"),
             Engine::Mysql => format!("{scheme}://{user}:{password}@{host}:3306/{database}{query}"),
             _ => format!("{scheme}://{user}:{password}@{host}:5432/{database}{query}"),

@@ -100,7 +100,7 @@ fn a_udp_port_needs_an_approval_of_its_own() {
     let mut project = Project::web("ports: [53:53, 53:53/udp, 80:80, {target: 80, protocol: udp}]");
     project.approved.insert("web:53".into());
     let questions: Vec<_> = project.read().0.questions.into_iter().map(|question| question.id).collect();
-    assert_eq!(questions, ["web:80/udp", "web:53/udp"]);
+    assert_eq!(questions, ["web:53/udp", "web:80/udp"]);
 
     project.approved = ["web:53/udp".into()].into();
     let app = project.app("web");
@@ -137,4 +137,15 @@ fn a_list_may_close_right_below_its_key() {
 #[test]
 fn a_value_with_the_tag_of_a_string_is_text() {
     assert_eq!(Project::web("environment: {DRIVER: !!str null}").app("web").env["DRIVER"], "null");
+}
+
+#[test]
+fn the_address_of_a_managed_redis_names_its_user_as_redis_cli_needs_it() {
+    let mut project = Project::web(
+        "environment: [URL=redis://cache/1]\n  cache: {image: 'http://mirror:5000/redis:7', x-flynn: {managed: true}}",
+    );
+    assert_eq!(
+        project.app("web").env["URL"].replace(DATABASE_MARK, ""),
+        "redis://default:cache.password@cache.host:6379/1"
+    );
 }

@@ -1,5 +1,7 @@
 //! Plans for a project that runs.
 
+use flynn_project_plan::LiveDatabase;
+
 use crate::project::{Project, lines};
 
 const SHOP: &str = "services:
@@ -143,9 +145,9 @@ fn a_file_committed_to_a_folder_for_data_counts_as_detaching_its_volume() {
 }
 
 #[test]
-fn nginx_restarts_with_the_service_behind_it() {
+fn haproxy_restarts_with_the_service_behind_it() {
     let mut project = shop();
-    let text = SHOP.replace("worker: {image: shop", "worker: {image: 'nginx:1'");
+    let text = SHOP.replace("worker: {image: shop", "worker: {image: 'haproxy:1'");
     project.write("compose.yaml", &text);
     project.apply();
 
@@ -164,4 +166,12 @@ fn the_files_in_the_manual_give_plans() {
         project.variables.insert("MAIL_PASSWORD".into(), "secret".into());
         assert!(lines(&project.plan().changes).contains(&"Add web route shop.example.com".to_owned()));
     }
+}
+
+#[test]
+fn the_plan_says_how_to_remove_a_database_that_has_left_the_file() {
+    let mut project = shop();
+    let cache = LiveDatabase { id: "1a".into(), provider: "redis".into(), ..LiveDatabase::default() };
+    project.cluster.apps.get_mut("web").unwrap().databases.insert("CACHE".into(), cache);
+    assert!(project.plan().notes[0].1.contains("flynn -a shop-web resource remove redis 1a"));
 }

@@ -132,7 +132,10 @@ pub(crate) fn rlimits(job: &Job) -> Vec<(String, u64, u64)> {
 
 /// Returns the time between the stop signal and SIGKILL, if the job asks for one.
 pub(crate) fn stop_timeout(config: &ContainerConfig) -> Option<Duration> {
-    config.stop_timeout.or_else(|| JobOptions::of(&config.env).ok()?.stop_seconds.map(Duration::from_secs))
+    config.stop_timeout.or_else(|| {
+        let options = JobOptions::of(&config.env).ok()?;
+        Some(Duration::from_secs(options.stop_seconds?).saturating_add(options.stop_delay()))
+    })
 }
 
 /// Size of the job's writable layer in bytes.
