@@ -121,10 +121,11 @@ fn volumes_and_tags_live_as_long_as_they_should() {
     let volume = stdout.strip_prefix("created volume ").and_then(|rest| rest.split(' ').next()).unwrap().to_owned();
     let list = || node.host.output(["flynn-host", "volume", "list"]).unwrap();
     assert!(list().lines().any(|line| line.starts_with(&volume) && line.contains("data")), "{}", list());
-    let mut writer = with_volume(shell(node.host, "echo kept > /data/file; exec sleep 1000"), &volume);
+    let mut writer = with_volume(shell(node.host, "echo kept > /data/file; echo written; exec sleep 1000"), &volume);
     // As the jobs of pushed code do.
     (writer.config.uid, writer.config.gid) = (Some(5000), Some(5000));
     node.run(&writer).unwrap();
+    node.wait_for_line(&writer.id, "that it has written", |line| line == "written").unwrap();
     let second = with_volume(shell(node.host, "true"), &volume);
     let err = format!("{:#}", node.add(&second).unwrap_err());
     assert!(err.contains("volumes in use") && err.contains(&volume), "{err}");
