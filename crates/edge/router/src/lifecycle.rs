@@ -162,7 +162,8 @@ impl Router {
             None => (None, None),
         };
         // This only keeps inherited sockets open. Workers open TCP ports themselves and retry while they are in use.
-        for port in self.shared.snapshot.load().tcp.keys() {
+        let tcp_ports: Vec<u16> = self.shared.snapshot.load().tcp.keys().copied().collect();
+        for port in &tcp_ports {
             let _ = sockets.open(settings.listen_tcp, *port, 1);
         }
         sockets.drop_unclaimed();
@@ -181,6 +182,7 @@ impl Router {
                 listeners,
                 tickets: Arc::clone(&tickets),
                 changed: self.watchers.changed.clone(),
+                tcp_ports: tcp_ports.clone(),
                 index: number,
                 worker_count: workers,
             };

@@ -18,12 +18,24 @@ enum Protocol {
 }
 
 /// Opens and closes listeners to match this worker's routes, until the router drains.
-pub(crate) async fn serve(worker: Rc<Worker>, mut changed: watch::Receiver<()>, index: usize, worker_count: usize) {
+pub(crate) async fn serve(
+    worker: Rc<Worker>,
+    mut changed: watch::Receiver<()>,
+    mut opened_early: Vec<u16>,
+    index: usize,
+    worker_count: usize,
+) {
     let mut listeners: BTreeMap<(Protocol, u16), DropGuard> = BTreeMap::new();
     let mut running = JoinSet::new();
     let draining = worker.shared.draining.clone();
+    let is_own = |port: u16| usize::from(port) % worker_count == index;
     loop {
         let ports = routed_ports(&worker.shared.snapshot.load());
+
+        // The route of such a port may have gone before this worker's first pass.
+        for port in opened_early.drain(..).filter(|port| is_own(*port) && !ports.contains(&(Protocol::Tcp, *port))) {
+            worker.sockets.close(worker.shared.settings.listen_tcp, port);
+        }
         listeners.retain(|&(protocol, port), _| {
             let has_route = ports.contains(&(protocol, port));
             if !has_route && protocol == Protocol::Tcp {
@@ -32,7 +44,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, mut changed: watch::Receiver<()>, 
             has_route
         });
 
-        for (protocol, port) in ports.into_iter().filter(|(_, port)| usize::from(*port) % worker_count == index) {
+        for (protocol, port) in ports.into_iter().filter(|(_, port)| is_own(*port)) {
             listeners.entry((protocol, port)).or_insert_with(|| {
                 let stop = CancellationToken::new();
                 running.spawn_local(stop.clone().run_until_cancelled_owned(listen(Rc::clone(&worker), protocol, port)));

@@ -34,6 +34,8 @@ pub(crate) struct WorkerConfig {
     pub(crate) tickets: Arc<dyn ProducesTickets>,
     /// Notified when routes or backends change.
     pub(crate) changed: watch::Receiver<()>,
+    /// The ports of TCP routes that were opened before the workers started.
+    pub(crate) tcp_ports: Vec<u16>,
     /// This worker's position among `worker_count`. Each TCP or UDP route belongs to one worker.
     pub(crate) index: usize,
     pub(crate) worker_count: usize,
@@ -47,7 +49,8 @@ pub(crate) fn start(start: WorkerConfig) -> io::Result<JoinHandle<()>> {
 }
 
 async fn run(start: WorkerConfig) {
-    let WorkerConfig { shared, sockets, heartbeat, listeners, tickets, changed, index, worker_count } = start;
+    let WorkerConfig { shared, sockets, heartbeat, listeners, tickets, changed, tcp_ports, index, worker_count } =
+        start;
     let worker = Rc::new(Worker {
         pool: Rc::new(Pool::new(shared.settings.limits.pooled_per_backend)),
         tasks: TaskTracker::new(),
@@ -60,7 +63,7 @@ async fn run(start: WorkerConfig) {
     for (listener, port) in listeners {
         running.spawn_local(serve_port(Rc::clone(&worker), listener, port, Arc::clone(&tickets)));
     }
-    running.spawn_local(port_routes::serve(Rc::clone(&worker), changed.clone(), index, worker_count));
+    running.spawn_local(port_routes::serve(Rc::clone(&worker), changed.clone(), tcp_ports, index, worker_count));
     let sweeper = tokio::task::spawn_local(sweep(Rc::clone(&worker), changed));
     let heartbeat = Arc::clone(&worker.heartbeat);
     let beating = tokio::task::spawn_local(async move { heartbeat.beat().await });

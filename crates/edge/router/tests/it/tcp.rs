@@ -51,6 +51,17 @@ async fn a_port_is_open_while_it_has_a_route() {
 }
 
 #[tokio::test]
+async fn a_route_that_is_removed_while_the_router_starts_closes_its_port() {
+    // The removal races with the start of the worker threads.
+    for _ in 0..30 {
+        let port = flynn_test_support::port::reserve();
+        let rig = Rig::start(vec![tcp_route(port, "s")], vec![]).await;
+        rig.remove(&format!("tcp-{port}")).await;
+        eventually(false, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;
+    }
+}
+
+#[tokio::test]
 async fn the_leader_gets_the_connections() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
     let port = flynn_test_support::port::reserve();
