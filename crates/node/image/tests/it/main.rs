@@ -12,7 +12,7 @@ use flynn_types::image::Artifact;
 use parking_lot::Mutex;
 
 fn recipes() -> PathBuf {
-    flynn_test_support::checkout::path("images")
+    flynn_test_support::checkout::images_dir()
 }
 
 /// Returns a builder with its own cache. Tests share only the downloaded packages, because their lists are large.
