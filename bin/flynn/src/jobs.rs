@@ -20,6 +20,10 @@ pub(crate) async fn running(controller: &Client, app: &str, reference: &str) -> 
     let names: Vec<_> = jobs.iter().map(label).collect();
     jobs.retain(|job| [&job.id, &job.uuid, &job.kind, &label(job)].iter().any(|name| *name == reference));
     if jobs.is_empty() {
+        let kind = reference.split('.').next().unwrap_or_default();
+        if controller.scaling(app).await?.is_some_and(|scaling| scaling.asleep.contains(kind)) {
+            return Err(Failure::new(format!("{kind} of {app} is asleep: a request or `flynn sleep off` wakes it")));
+        }
         let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         return Err(Failure::new(format!("{app} has no running job {reference}: it has {names}")));
     }

@@ -26,6 +26,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("git:remote", "remote add"),
     ("logs", "log"),
     ("pg:promote", "resource promote"),
+    ("pipelines:promote", "promote"),
     ("ps:kill", "kill"),
     ("ps:restart", "restart"),
     ("ps:scale", "scale"),

@@ -179,6 +179,19 @@ impl Controller {
         self.post("/releases", &release).await.json()
     }
 
+    /// Waits until the response to a GET has this text.
+    pub async fn wait_for_text(&self, path: &str, part: &str) {
+        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(30);
+        loop {
+            let text = self.get(path).await.text();
+            if text.contains(part) {
+                return;
+            }
+            assert!(std::time::Instant::now() < deadline, "{path} lacks {part:?}: {text}");
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    }
+
     pub async fn acquire_acme_lease(&self, holder: &str) -> Response {
         self.put("/acme/lease", &json!({ "holder": holder })).await
     }

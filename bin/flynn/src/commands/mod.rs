@@ -2,6 +2,7 @@
 
 mod apply;
 mod apps;
+mod autoscale;
 mod backup;
 mod build;
 mod cluster;
@@ -36,6 +37,7 @@ mod operation;
 mod people;
 mod port_forward;
 mod project;
+mod promote;
 mod provider;
 mod ps;
 mod release;
@@ -47,6 +49,7 @@ mod restart;
 mod route;
 mod run;
 mod scale;
+mod sleep;
 mod template;
 mod top;
 mod undelete;
@@ -111,6 +114,8 @@ pub(crate) const ALL: &[Command] = &[
     command!("kill", kill),
     command!("log", log),
     command!("scale", scale),
+    command!("autoscale", autoscale),
+    command!("sleep", sleep),
     command!("run", run::HELP, run::run, Order::OptionsFirst, true),
     command!("exec", exec::HELP, exec::run, Order::OptionsFirst, true),
     command!("cp", cp),
@@ -133,6 +138,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("docker", docker),
     command!("remote", remote),
     command!("deploy", deploy),
+    command!("promote", promote),
     command!("repository", repository),
     command!("plan", apply::PLAN_HELP, apply::plan, Order::Anywhere, true),
     command!("apply", apply),

@@ -117,6 +117,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     table.print()?;
 
+    // Not as rows, because scripts take each row for a job.
+    for kind in controller.scaling(app).await?.unwrap_or_default().asleep {
+        output::message(&format!("{} is asleep, and starts with the next request.", output::escape_controls(&kind)));
+    }
+
     let pending = controller.pending_changes(app).await?.unwrap_or_default();
     if !pending.is_empty() {
         output::message("These changes wait for the next deployment or `flynn restart`:");

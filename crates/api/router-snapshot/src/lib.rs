@@ -4,6 +4,8 @@
 //! of `/events`, a router begins with one [`Opening`] instead of an event for each route and backend. The opening has the
 //! [`Snapshot`] only if its digest is another one. Routers of earlier versions ignore the parameter.
 //!
+//! With `demand=true`, a [`Demand`] comes before the opening, and further ones follow while sleeping or autoscaled apps have requests.
+//!
 //! **Invariant:** equal snapshots have equal digests.
 
 #![forbid(unsafe_code)]
@@ -32,12 +34,33 @@ pub struct Opening {
     pub snapshot: Option<Snapshot>,
 }
 
+/// The requests for the services that sleep or scale by their requests. A report holds until the next one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Demand {
+    /// The services that the router measures. `None` if they are as before, or if the router does not know its routes yet.
+    pub measured: Option<Measured>,
+    /// The services that have had a request since the last report.
+    pub active: BTreeMap<String, Load>,
+}
+
+/// By service: whether all of its traffic would wait for a job, so that the service may sleep.
+pub type Measured = BTreeMap<String, bool>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Load {
+    /// The mean number of requests and WebSockets since the last report, including those that wait.
+    pub in_flight: f64,
+    /// A request waits for a job.
+    pub is_waiting: bool,
+}
+
 /// An item of a stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Item {
     Event(Box<StreamEvent>),
     Opening(Opening),
+    Demand(Demand),
 }
 
 impl Snapshot {

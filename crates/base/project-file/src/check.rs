@@ -135,8 +135,17 @@ fn check_app(description: &Description, name: &str, app: &AppSpec) -> Result<(),
         "it runs once, so it cannot have an address"
     );
 
+    if let Some(sleep) = &app.sleep {
+        sleep.check()?;
+    }
+
     for other in &app.depends_on {
         require!(description.apps.contains_key(other), "it depends on {other}, which the file does not have");
+        let needed = &description.apps[other];
+        require!(
+            needed.sleep.is_none() || !needed.public,
+            "it depends on {other}, which sleeps, and which only requests to its public address wake"
+        );
     }
     for database in &app.databases {
         require!(
@@ -166,6 +175,13 @@ fn check_process(app: &AppSpec, kind: &str, process: &Process) -> Result<(), Str
     require!(is_word(kind, "_-"), "{kind:?} is not the name of a process type");
     for (name, value) in &process.limits {
         Resources::parse(&format!("{name}={value}")).map_err(|err| err.to_string())?;
+    }
+
+    if let Some(rule) = &process.autoscale {
+        rule.check()?;
+        require!(process.count.is_none(), "give {kind} either a count or autoscale");
+        require!(process.volumes.is_empty(), "{kind} has a volume, so it cannot scale by itself");
+        require!(!app.run_once, "it runs once, so it cannot scale by itself");
     }
 
     for (path, volume) in &process.volumes {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flynn_types::scaling::{Autoscale, Sleep};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +88,8 @@ pub struct AppSpec {
     /// Ports of the app that get a UDP route.
     pub udp_ports: BTreeSet<u16>,
     pub schedules: BTreeSet<ScheduleSpec>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<Sleep>,
     /// By their paths in the container.
     pub files: BTreeMap<String, FileSpec>,
     /// Empty folders in memory.
@@ -139,6 +142,8 @@ pub struct Process {
     pub entrypoint: Option<Vec<String>>,
     /// The number of jobs. Without it, the type starts with one job, and keeps what `flynn scale` sets.
     pub count: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<Autoscale>,
     /// The port for HTTP requests.
     pub port: Option<u16>,
     /// As for `flynn limit`, such as `memory = "512MB"`.

@@ -39,6 +39,7 @@ pub fn export(
         copy_processes(target, live, app);
         copy_routes(target, live, app);
         app.schedules.clone_from(&live.state.schedules);
+        app.sleep.clone_from(&live.state.scaling.sleep);
         app.files.values_mut().for_each(make_readable);
 
         app.databases.retain(|name| live.databases.contains_key(&attachment_name(name)));
@@ -115,7 +116,9 @@ fn copy_processes(target: Target<'_>, live: &LiveApp, app: &mut AppSpec) {
     for (kind, process) in release.processes.iter().filter(|(kind, _)| !TYPES_WITHOUT_JOBS.contains(&kind.as_str())) {
         let spec = app.processes.entry(kind.clone()).or_default();
         let count = live.state.counts.get(kind).copied().unwrap_or_default();
-        spec.count = count.try_into().ok().filter(|_| !app.run_once && kind != RELEASE_TYPE);
+        spec.autoscale = live.state.scaling.autoscale.get(kind).copied();
+        spec.count =
+            count.try_into().ok().filter(|_| spec.autoscale.is_none() && !app.run_once && kind != RELEASE_TYPE);
         spec.limits = changed_limits(process);
 
         spec.volumes.retain(|_, volume| !volume.name.is_empty());

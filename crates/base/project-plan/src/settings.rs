@@ -34,7 +34,10 @@ impl Settings {
         settings.0.values_mut().for_each(|setting| setting.restarts = true);
 
         for (kind, count) in state.counts.iter().filter(|(_, count)| **count > 0) {
-            settings.show(format!("{kind} jobs"), count);
+            // The autoscaler's changes are no drift.
+            let is_automatic = state.scaling.autoscale.contains_key(kind);
+            settings
+                .show(format!("{kind} jobs"), if is_automatic { "automatic".to_owned() } else { count.to_string() });
         }
         for (address, service) in &state.routes {
             match (address, state.port_of(service).unwrap_or_default()) {
@@ -53,6 +56,13 @@ impl Settings {
         }
         for name in &state.short_names {
             settings.show(format!("name {name}"), "");
+        }
+        if let Some(sleep) = &state.scaling.sleep {
+            let ignored: String = sleep.ignore.iter().map(|entry| format!(", ignoring {entry}")).collect();
+            settings.show("sleep", format!("after {}{ignored}", sleep.after));
+        }
+        for (kind, rule) in &state.scaling.autoscale {
+            settings.show(format!("autoscaling of {kind}"), rule);
         }
         settings.show("start timeout", format!("{} s", state.deploy_timeout));
         settings.show("strategy", &state.strategy);

@@ -6,6 +6,7 @@ use flynn_project_file::{AppSpec, Command, DATABASE_MARK, Process, ScheduleSpec,
 use flynn_project_types::receiver::{Code, IMAGE_SETTINGS};
 use flynn_types::controller::{DEFAULT_DEPLOY_TIMEOUT, Release, Strategy, VolumeMount, release_meta};
 use flynn_types::project::{BORROWED_VOLUMES, NAMED_VOLUMES};
+use flynn_types::scaling::ScalingSettings;
 
 use crate::goal::Goal;
 use crate::process::{ProcessTarget, port_service, udp_service};
@@ -48,6 +49,7 @@ impl Target<'_> {
         self.set_variables(&mut state.release, app, last);
         self.set_processes(&mut state, app, last, live);
         self.set_volumes(&mut state);
+        set_scaling(&mut state.scaling, app, last);
 
         let routes = self.routes(app, live, &state);
         state.routes.extend(routes);
@@ -164,8 +166,8 @@ impl Target<'_> {
                 _ if app.run_once || kind == RELEASE_TYPE => 0,
                 (Some(count), _) => count.into(),
                 _ if !is_described || !has_jobs => *count,
-                (None, Some(_)) => 1,
-                (None, None) => (*count).max(1),
+                (None, Some(_)) if spec.autoscale.is_none() => 1,
+                (None, _) => (*count).max(1),
             };
         }
         state.counts.retain(|kind, _| processes.contains_key(kind));
@@ -268,4 +270,20 @@ pub(crate) fn mounts(goal: &Goal, service: &str) -> Vec<VolumeMount> {
         });
     }
     mounts
+}
+
+/// Settings that were made by hand stay, unless the file has its own. A count in the file ends the autoscaling of its type.
+fn set_scaling(settings: &mut ScalingSettings, app: &AppSpec, last: &AppSpec) {
+    if app.sleep.is_some() || last.sleep.is_some() {
+        settings.sleep.clone_from(&app.sleep);
+    }
+
+    settings.autoscale.retain(|kind, _| last.processes.get(kind).is_none_or(|process| process.autoscale.is_none()));
+    for (kind, process) in &app.processes {
+        if let Some(rule) = process.autoscale {
+            settings.autoscale.insert(kind.clone(), rule);
+        } else if process.count.is_some() {
+            settings.autoscale.remove(kind);
+        }
+    }
 }

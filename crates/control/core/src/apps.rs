@@ -1,6 +1,7 @@
 //! Creates, changes and renames apps. The module `deleted` deletes them.
 
 mod names;
+mod scaling;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,7 @@ use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, MAX_DRAIN_TIMEOUT_SECS, Strategy, app_meta, check_app_name,
 };
 use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::scaling::ScalingSettings;
 use flynn_types::team::TeamLimit;
 use tracing::warn;
 
@@ -284,9 +286,22 @@ pub async fn update(
     }
 
     audit::describe(describe_update(&old, &app));
-    let app = store::app::update(change.sql(), &app).await?;
-    change.emit(event(&app).op(Op::Update));
+    let app = save(api, &mut change, &old, &app).await?;
     change.commit().await?;
+    Ok(app)
+}
+
+/// Replaces the settings for sleep and autoscaling. The caller holds the app's lock.
+pub async fn set_scaling(api: &ApiState, change: &mut Change, old: &App, settings: &ScalingSettings) -> Result<App> {
+    let mut app = old.clone();
+    settings.write(&mut app.meta);
+    save(api, change, old, &app).await
+}
+
+async fn save(api: &ApiState, change: &mut Change, old: &App, new: &App) -> Result<App> {
+    scaling::check_and_announce(api, change, old, new).await?;
+    let app = store::app::update(change.sql(), new).await?;
+    change.emit(event(&app).op(Op::Update));
     Ok(app)
 }
 

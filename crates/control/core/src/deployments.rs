@@ -1,5 +1,7 @@
 //! Starts and cancels deployments. The worker carries them out.
 
+use std::time::Duration;
+
 use flynn_database::tasks::{DeploymentTask, Start, Task};
 use flynn_store as store;
 use flynn_store::{Change, DeploymentUuid, HasUuid, NewEvent, Op, ReleaseUuid, Result, invalid};
@@ -18,6 +20,7 @@ use crate::releases::{make_current, of_app};
 use crate::state::ApiState;
 use crate::{audit, history, operations};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Existing clients compare this text.
 const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progress for this app.";
 
@@ -102,6 +105,23 @@ pub async fn cancel(api: &ApiState, id: DeploymentUuid) -> Result<Deployment> {
     task_of(&deployment).wake(change.sql()).await?;
     change.commit().await?;
     Ok(deployment)
+}
+
+/// Waits until a deployment has ended, which its own timeouts ensure. Returns the reason if it has failed.
+pub async fn wait_for_end(api: &ApiState, id: DeploymentUuid) -> Result<Option<String>> {
+    loop {
+        let deployment = store::deployment::get(&mut *api.sql().await?, id).await?;
+        match (deployment.finished_at, deployment.status) {
+            (None, _) => tokio::time::sleep(POLL_INTERVAL).await,
+            (_, Some(DeploymentStatus::Complete)) => return Ok(None),
+            _ => break,
+        }
+    }
+
+    let select = sqlx::query_scalar(
+        "SELECT coalesce(failure, 'its deployment has failed') FROM deployments WHERE deployment_id = $1",
+    );
+    Ok(Some(select.bind(id).fetch_one(&mut *api.sql().await?).await?))
 }
 
 /// Returns the old release, and a deployment with the app's current settings and formation.

@@ -55,7 +55,7 @@ pub async fn set(
 ) -> Result<Formation> {
     let mut change = api.change().await?;
     let (app, release) = lock_app_with_release(&mut change, caller, app, release_id).await?;
-    operations::check_not_held(change.sql(), &app.id).await?;
+    operations::check_scalable(change.sql(), &app.id).await?;
     if release.artifact_ids.is_empty() {
         return Err(invalid("", "release is not deployable"));
     }
@@ -79,7 +79,7 @@ pub async fn set(
 pub async fn delete(api: &ApiState, caller: &Caller, guard: PlatformGuard, app: &App, release_id: &str) -> Result<()> {
     let mut change = api.change().await?;
     let (app, release) = lock_app_with_release(&mut change, caller, app, release_id).await?;
-    operations::check_not_held(change.sql(), &app.id).await?;
+    operations::check_scalable(change.sql(), &app.id).await?;
     let stopped = Formation {
         processes: release.processes.keys().map(|kind| (kind.clone(), 0)).collect(),
         ..Formation::default()
@@ -106,7 +106,7 @@ pub async fn request(
     let request = if request.state == ScaleRequestState::Pending && !error.is_empty() {
         scale::explain(&mut change, &app, &release, &request.id, error).await?
     } else if request.state == ScaleRequestState::Pending {
-        operations::check_not_held(change.sql(), &app.id).await?;
+        operations::check_scalable(change.sql(), &app.id).await?;
         let update = FormationUpdate { processes: request.new_processes, tags: request.new_tags };
         if update.processes.is_none() && update.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));

@@ -1,9 +1,11 @@
 //! Plans and starts one-off jobs, for clients and for the controller itself.
 
+mod command;
 mod configured_volumes;
 mod container;
 mod log;
 
+pub use command::{last_lines, release_command, stop_command};
 pub use log::log_end;
 
 use std::collections::BTreeMap;

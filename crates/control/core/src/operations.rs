@@ -4,6 +4,7 @@ use flynn_operations::{Attempt, RequestError, StepError};
 use flynn_store::{Error, Result, draft, parse_uuid};
 use flynn_types::error::ApiError;
 use flynn_types::operation::{Operation, OperationState};
+use flynn_types::promotion::PROMOTION;
 use flynn_types::rotation::RESOURCE_ROTATION;
 use sqlx::PgConnection;
 
@@ -13,6 +14,14 @@ use sqlx::PgConnection;
 pub async fn check_not_held(sql: &mut PgConnection, object_id: &str) -> Result<()> {
     match flynn_operations::holder_of(sql, parse_uuid(object_id)?).await? {
         Some(holder) if holder.can_cancel || holder.state == OperationState::Undoing => Err(busy(&holder)),
+        _ => Ok(()),
+    }
+}
+
+/// Like [`check_not_held`], for a change of counts. A promotion's release command may run for long, and needs no fixed counts.
+pub async fn check_scalable(sql: &mut PgConnection, app_id: &str) -> Result<()> {
+    match flynn_operations::holder_of(sql, parse_uuid(app_id)?).await? {
+        Some(holder) if holder.kind != PROMOTION => check_not_held(sql, app_id).await,
         _ => Ok(()),
     }
 }

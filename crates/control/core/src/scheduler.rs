@@ -1,5 +1,6 @@
 //! Requests to the leading scheduler.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_http::Client;
@@ -11,7 +12,7 @@ use crate::hosts::Host;
 use crate::state::ApiState;
 
 const SERVICE: &str = "controller-scheduler";
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn leader(api: &ApiState) -> Option<Client> {
@@ -26,7 +27,7 @@ pub async fn rank(api: &ApiState, hosts: &mut [Host], memory: i64, preferred: Op
         return;
     }
     let asking = async { leader(api).await?.get_json::<Vec<String>>(&format!("/placement/{memory}")).await.ok() };
-    let mut order = tokio::time::timeout(PLACEMENT_TIMEOUT, asking).await.ok().flatten().unwrap_or_default();
+    let mut order = tokio::time::timeout(QUERY_TIMEOUT, asking).await.ok().flatten().unwrap_or_default();
     order.sort_by_key(|id| Some(id.as_str()) != preferred);
     hosts.sort_by_cached_key(|host| order.iter().position(|id| *id == host.id).unwrap_or(usize::MAX));
 }
@@ -35,4 +36,10 @@ pub async fn restart(api: &ApiState, job_uuid: &str) -> Result<()> {
     let leader = leader(api).await.ok_or_else(|| ApiError::unavailable("no scheduler leads"))?;
     let sent = leader.with_timeout(RESTART_TIMEOUT).send(Method::POST, &format!("/jobs/{job_uuid}/restart")).await;
     Ok(sent.map_err(|err| ApiError::unavailable(format!("cannot ask the scheduler: {err}")))?)
+}
+
+/// Returns the requests in flight of each service that routers measure. A service whose figure is incomplete is missing.
+pub async fn requests_in_flight(api: &ApiState) -> BTreeMap<String, f64> {
+    let asking = async { leader(api).await?.get_json("/requests-in-flight").await.ok() };
+    tokio::time::timeout(QUERY_TIMEOUT, asking).await.ok().flatten().unwrap_or_default()
 }

@@ -53,6 +53,8 @@ pub struct Wakeups {
     pub instances: Wakeup,
     /// Claiming long operations.
     pub operations: Wakeup,
+    /// Scaling apps by their load.
+    pub autoscaler: Wakeup,
     /// Publishing the members of projects.
     pub projects: Wakeup,
     /// Applying the pushes to the branches that projects follow.

@@ -97,11 +97,27 @@ impl Axis {
         }
     }
 
+    /// Returns the mean number of jobs in each step, by process type.
+    pub(crate) fn jobs(self, series: &SeriesSet) -> BTreeMap<String, Values> {
+        let mut jobs = BTreeMap::new();
+        for (key, points) in series.0.iter().filter(|(key, _)| key.kind == Kind::Process) {
+            let means = self.values(points, |time, sample| {
+                Some(sample.get(column::JOB_SAMPLES) as f64 * SAMPLE_SECONDS as f64 / self.measured_seconds(time))
+            });
+            jobs.insert(key.name.clone(), means.into_iter().map(|mean| mean.or(Some(0.0))).collect());
+        }
+        jobs
+    }
+
+    /// The last step may not be over yet.
+    fn measured_seconds(self, time: i64) -> f64 {
+        (self.measured_until - time).clamp(SAMPLE_SECONDS, self.step) as f64
+    }
+
     fn process(self, points: &Points) -> ProcessMetrics {
         ProcessMetrics {
             cpu_percent: self.values(points, |time, sample| {
-                let seconds = (self.measured_until - time).clamp(SAMPLE_SECONDS, self.step);
-                Some(sample.get(column::CPU_MICROS) as f64 / 1e4 / seconds as f64)
+                Some(sample.get(column::CPU_MICROS) as f64 / 1e4 / self.measured_seconds(time))
             }),
             memory_bytes: self.peaks(points, column::JOB_MEMORY),
             memory_limit_bytes: self.peaks(points, column::JOB_MEMORY_LIMIT),
@@ -170,5 +186,16 @@ mod tests {
     fn a_busy_job_shows_a_full_core_in_the_step_that_has_just_begun() {
         let points = Points::from([(NOW - 31, Sample::of([(column::CPU_MICROS, 30_000_000)]))]);
         assert_eq!(axis(120, 120).unwrap().process(&points).cpu_percent, [None, Some(100.0)]);
+    }
+
+    #[test]
+    fn an_app_that_has_woken_on_two_hosts_shows_no_job_and_then_two() {
+        let key = flynn_types::metrics::SeriesKey { app: "shop".into(), kind: Kind::Process, name: "web".into() };
+        let of_one_host = Points::from([(NOW - 31, Sample::of([(column::JOB_SAMPLES, 2)]))]);
+        let mut series = SeriesSet::default();
+        series.add(&key, &of_one_host, 60);
+        series.add(&key, &of_one_host, 60);
+
+        assert_eq!(axis(120, 120).unwrap().jobs(&series)["web"], [Some(0.0), Some(2.0)]);
     }
 }

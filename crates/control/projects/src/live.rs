@@ -5,10 +5,11 @@ use flynn_core::{ApiState, routes, volumes};
 use flynn_project_file::{Command, ScheduleSpec};
 use flynn_project_plan::{Address, AppState, Cluster, LiveApp, LiveDatabase, attachment_name};
 use flynn_store::attachment::Link;
-use flynn_store::{self as store, HasUuid as _, ReleaseUuid, Result};
+use flynn_store::{self as store, Result};
 use flynn_types::controller::{App, Processes, Schedule};
 use flynn_types::project::NAMED_VOLUMES;
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::scaling::ScalingSettings;
 use sqlx::PgConnection;
 
 use crate::table::{Member, StoredProject};
@@ -58,15 +59,14 @@ async fn app(sql: &mut PgConnection, Member { owned, short_names }: &Member) -> 
         short_names: short_names.clone(),
         deploy_timeout: app.deploy_timeout,
         strategy: app.strategy.clone(),
+        scaling: ScalingSettings::of(&app.meta),
     };
     Ok(live)
 }
 
 /// Returns the formation of the app's current release.
 pub(crate) async fn counts(sql: &mut PgConnection, app: &App) -> Result<Processes> {
-    let Ok(release_id) = ReleaseUuid::parse(&app.release_id) else { return Ok(Processes::new()) };
-    let stored = store::formation::find(sql, app.uuid()?, release_id).await?;
-    Ok(stored.filter(|stored| !stored.deleted).map(|stored| stored.formation.processes).unwrap_or_default())
+    Ok(store::formation::current_counts(sql, app).await?.unwrap_or_default())
 }
 
 pub(crate) fn address(route: &Route) -> Address {

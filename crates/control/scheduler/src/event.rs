@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use flynn_router_snapshot::Snapshot;
+use flynn_router_snapshot::{Demand, Snapshot};
 use flynn_types::controller::{ExpandedFormation, Job as Record, SHARES_VOLUMES, Sink, Volume};
 use flynn_types::host::{ActiveJob, JobStatus, SinkInfo, VolumeEvent, VolumeInfo, metadata};
 use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
@@ -42,6 +42,12 @@ pub enum Event {
         router: String,
         snapshot: Arc<Snapshot>,
     },
+    RouterDemand {
+        router: String,
+        demand: Demand,
+    },
+    /// The router is registered, but its event stream is not open.
+    RouterSilent(String),
     RouterDown(String),
     Router {
         router: String,

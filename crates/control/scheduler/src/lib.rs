@@ -26,6 +26,7 @@
 //!   scale request as an event. `flynn scale` and deployments fail with that reason.
 //! * Omni jobs with volumes are replaced one host at a time (`plan::rolling`). The worker scales the new release up and
 //!   the old release to 0, and the scheduler sets the pace.
+//! * An app without requests sleeps: its counts stay, but its web types want no jobs (`apply::sleep`).
 //! * Router events arrive through the API of each host (`GET /host/router/events`), so firewalls between hosts need not
 //!   open the routers' own port.
 //! * A router that has the same routes and backends as the previous router sends only a digest of them. The world keeps

@@ -102,3 +102,12 @@ pub async fn involves(sql: &mut PgConnection, app_id: AppUuid, release_id: Relea
 pub async fn has_unfinished(sql: &mut PgConnection, app_id: AppUuid) -> Result<bool> {
     Ok(unfinished(sql, app_id).await?.is_some())
 }
+
+/// Changes the number of jobs at which a running deployment aims. Its worker reads that before each step.
+pub async fn set_count(sql: &mut PgConnection, id: DeploymentUuid, kind: &str, count: i64) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE deployments SET processes = processes || jsonb_build_object($2, $3) WHERE deployment_id = $1",
+    );
+    update.bind(id).bind(kind).bind(count).execute(sql).await?;
+    Ok(())
+}

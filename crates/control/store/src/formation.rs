@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_types::controller::{Formation, Processes, ScaleRequest, ScaleRequestState, Tags};
+use flynn_types::controller::{App, Formation, Processes, ScaleRequest, ScaleRequestState, Tags};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
@@ -53,6 +53,23 @@ fn formation(row: &PgRow) -> sqlx::Result<Formation> {
 pub async fn find(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<Option<StoredFormation>> {
     let row = sqlx::query(select_stored("app_id = $1 AND release_id = $2"));
     Ok(row.bind(app_id).bind(release_id).fetch_optional(sql).await?.as_ref().map(stored).transpose()?)
+}
+
+/// Returns the counts of the app's current release, or `None` if that was never scaled.
+pub async fn current_counts(sql: &mut PgConnection, app: &App) -> Result<Option<Processes>> {
+    let Ok(release_id) = ReleaseUuid::parse(&app.release_id) else { return Ok(None) };
+    let stored = find(sql, AppUuid::parse(&app.id)?, release_id).await?;
+    Ok(stored.filter(|stored| !stored.deleted).map(|stored| stored.formation.processes))
+}
+
+/// Marks the current release's formation as changed, so that a scheduler which resumes its stream gets the app's new settings.
+pub async fn touch(sql: &mut PgConnection, app_id: AppUuid) -> Result<()> {
+    let update = sqlx::query(
+        "UPDATE formations f SET updated_at = greatest(f.updated_at, now()) FROM apps a
+         WHERE a.app_id = $1 AND f.app_id = $1 AND f.release_id = a.release_id AND f.deleted_at IS NULL",
+    );
+    update.bind(app_id).execute(sql).await?;
+    Ok(())
 }
 
 pub async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Formation>> {

@@ -1,10 +1,11 @@
 //! Queries that tell how apps are doing. Each reads all the apps at once, so that a list of 500 needs no 500 queries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_types::controller::{HistoryEntry, Processes, ReleaseStatus};
 use flynn_types::notification::{Problem, Topic};
 use flynn_types::overview::{AppHealth, AppSummary, JobCounts, TimelineEntry, TimelineKind};
+use flynn_types::scaling::SLEEP_AFTER;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
 
@@ -104,7 +105,13 @@ pub async fn summaries(
 ) -> Result<BTreeMap<String, AppSummary>> {
     let rows =
         sqlx::query(include_str!("app_summaries.sql")).bind(ids).bind(cluster_domain).fetch_all(&mut *sql).await?;
-    let mut summaries = BTreeMap::from_iter(all(&rows, |row| Ok((row.id("app_id")?, summary(row)?)))?);
+    let mut asleep = sleeping_types(sql, ids).await?;
+    let mut summaries = BTreeMap::new();
+    for row in &rows {
+        let id = row.id("app_id")?;
+        let summary = summary(row, &asleep.remove(&id).unwrap_or_default())?;
+        summaries.insert(id, summary);
+    }
 
     for problem in crashing(sql, 1).await? {
         if let Some(summary) = summaries.get_mut(&problem.subject) {
@@ -117,7 +124,22 @@ pub async fn summaries(
     Ok(summaries)
 }
 
-fn summary(row: &PgRow) -> sqlx::Result<AppSummary> {
+/// Returns the sleeping process types by the app's id. For a type that is awake, the scheduler records at least a pending job.
+pub async fn sleeping_types(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<BTreeMap<String, BTreeSet<String>>> {
+    let select = sqlx::query_as::<_, (String, Vec<String>)>(
+        "SELECT a.app_id::text, array_agg(kind) FROM apps a JOIN formations f USING (app_id, release_id)
+           JOIN releases r USING (release_id), jsonb_each_text(nullif(f.processes, 'null')) AS counts (kind, desired)
+         WHERE a.app_id = ANY($1) AND a.meta ? $2 AND desired <> '0' AND r.processes->kind->>'service' <> ''
+           AND NOT EXISTS (SELECT FROM job_cache j WHERE j.app_id = a.app_id AND j.process_type = kind
+                             AND j.state IN ('pending', 'blocked', 'starting', 'up'))
+         GROUP BY 1",
+    );
+    let rows = select.bind(ids).bind(SLEEP_AFTER).fetch_all(sql).await?;
+    Ok(rows.into_iter().map(|(id, kinds)| (id, kinds.into_iter().collect())).collect())
+}
+
+/// A sleeping app is healthy: released clients know no other word, and their users must not be alarmed.
+fn summary(row: &PgRow, asleep: &BTreeSet<String>) -> sqlx::Result<AppSummary> {
     let (desired, running): (Processes, Processes) = (row.json("desired")?, row.json("running")?);
     let mut processes = BTreeMap::new();
     for kind in row.try_get::<Vec<String>, _>("process_types")? {
@@ -133,7 +155,7 @@ fn summary(row: &PgRow) -> sqlx::Result<AppSummary> {
         AppHealth::Empty
     } else if processes.values().all(|counts| counts.desired == 0) {
         AppHealth::Stopped
-    } else if processes.values().any(|counts| counts.running < counts.desired) {
+    } else if processes.iter().any(|(kind, counts)| counts.running < counts.desired && !asleep.contains(kind)) {
         AppHealth::Starting
     } else {
         AppHealth::Healthy
@@ -174,7 +196,7 @@ pub async fn changes(sql: &mut PgConnection, app_id: AppUuid, count: i64) -> Res
         "SELECT created_at, CASE WHEN request LIKE '%/restart' THEN 'restart' ELSE 'change' END AS kind, description AS text,
            actor AS author, '' AS object_id
          FROM audit_log WHERE app_id = $1 AND kind = 'change' AND token <> 'gitreceive'
-           AND request !~ ' (/releases|/apps/[^/]+/(deploy|release|builds|jobs/[^/]+/attach))$'
+           AND request !~ ' (/releases|/apps/[^/]+/(deploy|release|promotion|builds|jobs/[^/]+/attach))$'
          ORDER BY created_at DESC LIMIT $2",
     );
     Ok(all(&rows.bind(app_id).bind(count).fetch_all(sql).await?, timeline_entry)?)

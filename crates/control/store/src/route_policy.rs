@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_types::router::RoutePolicy;
+use flynn_types::scaling::{AUTOSCALE_PREFIX, SLEEP_AFTER, ScalingSettings, ServedPolicy};
 use sqlx::PgConnection;
 use sqlx::types::Json;
 use uuid::Uuid;
@@ -22,6 +23,26 @@ pub async fn list(sql: &mut PgConnection, parent_ref: Option<&str>, route: Optio
            AND parent_ref = coalesce($1, parent_ref) AND id = coalesce($2, id)",
     );
     Ok(rows.bind(parent_ref).bind(route).fetch_all(sql).await?.into_iter().map(|(id, policy)| (id, policy.0)).collect())
+}
+
+/// Returns the policies of one route or of all routes, with the rules that follow from the settings of their apps.
+pub async fn served(sql: &mut PgConnection, route: Option<Uuid>) -> Result<BTreeMap<String, ServedPolicy>> {
+    let mut served = BTreeMap::new();
+    for (id, policy) in list(sql, None, route).await? {
+        served.insert(id, ServedPolicy { policy, demand: None });
+    }
+
+    let select = sqlx::query_as::<_, (String, Json<BTreeMap<String, String>>)>(
+        "SELECT r.id::text, a.meta FROM http_routes r
+           JOIN apps a ON a.app_id = substring(r.parent_ref FROM '^controller/apps/([0-9a-f-]{36})$')::uuid
+         WHERE r.deleted_at IS NULL AND r.id = coalesce($1, r.id) AND (a.meta ? $2 OR strpos(a.meta::text, $3) > 0)",
+    );
+    for (id, meta) in select.bind(route).bind(SLEEP_AFTER).bind(AUTOSCALE_PREFIX).fetch_all(sql).await? {
+        if let Some(rule) = ScalingSettings::of(&meta).demand_rule() {
+            served.entry(id).or_default().demand = Some(rule);
+        }
+    }
+    Ok(served)
 }
 
 pub async fn set(sql: &mut PgConnection, route: Uuid, policy: &RoutePolicy) -> Result<()> {

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use flynn_controller_client::{Client, ClientError};
 use flynn_http::Followed;
+use flynn_next_release as next_release;
 use flynn_types::build::PastBuild;
 use flynn_types::controller::{App, release_meta};
 use flynn_types::id::AppId;
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::build::log_store;
 use crate::config::Config;
-use crate::deploy::{next_release, rollout};
+use crate::deploy::rollout;
 use crate::deploy_request::DeployRequest;
 use crate::git;
 use crate::git::export_commit::{GitLocation, Origin};

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use flynn_next_release::{self as next_release, Changes};
 use flynn_types::controller::{App, release_meta};
 use flynn_types::source::SourceKind;
 
 use crate::app_settings::BuildSettings;
 use crate::config::Config;
-use crate::deploy::next_release::{self, Changes};
 use crate::git::export_commit::{self, GitLocation, Origin, SourceError};
 use crate::git::large_folders::LargeFolders;
 

@@ -1,12 +1,12 @@
 //! Errors of a build or of its deployment.
 
 use flynn_controller_client::ClientError;
+use flynn_next_release::process_type_checks::WebTypeRemoved;
 
 use crate::build::choose_builder::DockerfileError;
 use crate::build::source_scan::ScanError;
 use crate::build::stack_images::UnknownStack;
 use crate::build::stack_parts::UnknownPart;
-use crate::deploy::process_type_checks::WebTypeRemoved;
 use crate::deploy::rollout::DeployError;
 use crate::git::export_commit::SourceError;
 use crate::one_off_job::JobError;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_controller_client::Client;
+use flynn_next_release::{self as next_release, RELEASE_PHASE, WEB, process_type_checks};
 use flynn_tasks::blocking;
 use flynn_types::controller::{App, NewJob, ProcessType, Processes, Release, release_meta};
 use flynn_types::host::metadata;
@@ -22,8 +23,7 @@ use crate::build::stack_images::Stack;
 use crate::build::{choose_builder, dockerfile, log_store, reporter, slug, source_tar};
 use crate::config::Config;
 use crate::deploy::app_json::AppJson;
-use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
-use crate::deploy::{process_type_checks, rollout, secrets, volume_checks};
+use crate::deploy::{rollout, secrets, volume_checks};
 use crate::deploy_request::DeployRequest;
 use crate::error::{ReceiveError, controller_error};
 use crate::one_off_job::{self, JobError, Timeout};

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use flynn_identity::{Allow, Caller, Endpoints, Identities, Rule, is_local_address};
 use flynn_router_snapshot::Item;
 use flynn_telemetry::{METRICS_CONTENT_TYPE, Metrics};
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 
 use crate::shared_state::Shared;
@@ -89,6 +89,9 @@ struct EventParams {
     types: String,
     /// The digest of the snapshot that the subscriber has, or empty. See [`flynn_router_snapshot`].
     snapshot: Option<String>,
+    /// The subscriber also gets the reports of demand.
+    #[serde(default)]
+    demand: bool,
 }
 
 /// Streams events of the requested types. Without any type, it sends only keep-alives.
@@ -104,7 +107,14 @@ async fn events(State(api): State<Api>, Query(params): Query<EventParams>) -> Re
 
     let matching =
         events.filter(move |event| std::future::ready(types.iter().any(|name| name == event.event.as_str())));
-    let items = futures_util::stream::iter(opening).chain(matching.map(|event| Item::Event(Box::new(event))));
+    let events = matching.map(|event| Item::Event(Box::new(event)));
+    let (first_report, reports) = params.demand.then(|| api.shared.demand_reports.subscribe()).unzip();
+    let reports = stream::iter(reports).flatten().map(Item::Demand);
+
+    // The events end when the subscriber lags. The reports must not keep the response open then.
+    let live = stream::select(events.map(Some).chain(stream::iter([None])), reports.map(Some));
+    let live = live.scan((), |(), item| std::future::ready(item));
+    let items = stream::iter(first_report.map(Item::Demand).into_iter().chain(opening)).chain(live);
     flynn_http::sse_every(items.map(Ok::<_, Infallible>), api.shared.settings.limits.event_keep_alive)
 }
 

@@ -27,6 +27,9 @@
 //! Our own HTTP/1.1 client, `backend::http1`, runs in the request's task. The client spawns a task only for an upload
 //! that outlasts the start of the response.
 //!
+//! The service of an app that sleeps or scales by itself has a meter (`demand`), whose figures go to the schedulers. While such a
+//! service has no backend, its requests wait in `http::hold`.
+//!
 //! # Changes of routes and certificates
 //!
 //! The task in `snapshot_builder` is the only writer of the snapshot. That task applies changes in order, and publishes
@@ -43,6 +46,8 @@ mod admin_api;
 mod backend;
 mod chunked_encoding;
 mod custom_503_page;
+mod demand;
+mod demand_reports;
 mod event_stream;
 #[cfg(fuzzing)]
 pub mod fuzz;

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use flynn_http::ServerOptions;
 use flynn_telemetry::Metrics;
 use flynn_types::source::RECEIVER_GRACE_PERIOD;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _, stream};
 use rustls::server::ProducesTickets;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -25,7 +25,7 @@ use crate::event_stream::Events;
 use crate::guard::ConnectionLimiter;
 use crate::listening_sockets::Sockets;
 use crate::metrics::RouterMetrics;
-use crate::predecessor_requests::PredecessorRequests;
+use crate::predecessor_requests::{BUSY_PREFIX, PredecessorRequests};
 use crate::private_clients::PrivateClients;
 use crate::settings::Settings;
 use crate::shared_state::{Drain, Shared, Snapshot};
@@ -72,6 +72,7 @@ impl Router {
             snapshot: ArcSwap::from_pointee(Snapshot::default()),
             metrics: RouterMetrics::new(metrics),
             events: Events::new(),
+            demand_reports: Default::default(),
             limiter: ConnectionLimiter::new(),
             platform_api: Default::default(),
             private_clients: Arc::default(),
@@ -133,6 +134,7 @@ impl Router {
 
     /// Registers the process that this router replaces, which may have requests in flight for a while.
     pub fn set_predecessor(&self, predecessor: Arc<PredecessorRequests>) {
+        predecessor.report_demand_to(self.shared.demand_reports.clone());
         self.shared.events.set_predecessor(predecessor);
     }
 
@@ -262,8 +264,11 @@ impl RunningRouter {
     }
 
     /// Streams the name of each removed backend once its last request here has finished, for the successor process.
+    /// Between those come notices about the services whose demand the successor has to report.
     pub fn drained(&self) -> impl Stream<Item = String> + Send + use<> {
-        self.router.shared.events.drained()
+        let (_, reports) = self.router.shared.demand_reports.subscribe();
+        let busy = reports.flat_map(|report| stream::iter(report.active.into_keys()));
+        stream::select(self.router.shared.events.drained(), busy.map(|service| format!("{BUSY_PREFIX}{service}")))
     }
 
     /// The listening sockets, for the process that replaces this one.

@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 
 use tokio::sync::watch;
 
+use crate::demand_reports::DemandReports;
+
+/// Begins a notice that names a sleeping or autoscaled service with requests. An earlier version takes it for an unknown backend.
+pub(crate) const BUSY_PREFIX: &str = "busy ";
 /// Maximum number of releases stored without a waiter. The backend of a dropped one drains when the predecessor exits.
 const MAX_RELEASED: usize = 4096;
 
@@ -17,18 +21,27 @@ pub struct PredecessorRequests(watch::Sender<State>);
 struct State {
     is_done: bool,
     released: BTreeSet<String>,
+    demand_reports: DemandReports,
 }
 
 impl PredecessorRequests {
     /// Records that the predecessor has no more requests to a removed backend. The name comes from its
-    /// [`RunningRouter::drained`](crate::RunningRouter::drained).
+    /// [`RunningRouter::drained`](crate::RunningRouter::drained), which also names busy services.
     pub fn mark_released(&self, backend: String) {
+        if let Some(service) = backend.strip_prefix(BUSY_PREFIX) {
+            return self.0.borrow().demand_reports.mark_predecessor_busy(service);
+        }
+
         self.0.send_modify(|state| {
             if state.released.len() >= MAX_RELEASED {
                 state.released.pop_first();
             }
             state.released.insert(backend);
         });
+    }
+
+    pub(crate) fn report_demand_to(&self, reports: DemandReports) {
+        self.0.send_modify(|state| state.demand_reports = reports);
     }
 
     /// Records that the predecessor has no requests in flight at all.

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rand::Rng as _;
+use tokio::sync::Notify;
 
 use crate::backend::health::{Backend, Health, InFlight, elapsed_ms};
+use crate::demand::Meter;
 use crate::load_balancer::choose;
 use crate::source::Instance;
 
@@ -26,6 +28,9 @@ pub(crate) struct Service {
     members: ArcSwap<Members>,
     /// Former members, which live as long as their last requests.
     removed: Mutex<Vec<Weak<Backend>>>,
+    /// Set once the service sleeps or scales by its requests.
+    pub(crate) meter: OnceLock<Arc<Meter>>,
+    members_changed: Notify,
 }
 
 impl Drop for Service {
@@ -38,7 +43,13 @@ impl Drop for Service {
 
 impl Service {
     pub(crate) fn new(name: &str) -> Self {
-        Self { name: name.into(), members: ArcSwap::default(), removed: Mutex::default() }
+        Self {
+            name: name.into(),
+            members: ArcSwap::default(),
+            removed: Mutex::default(),
+            meter: OnceLock::new(),
+            members_changed: Notify::new(),
+        }
     }
 
     pub(crate) fn members(&self) -> arc_swap::Guard<Arc<Members>> {
@@ -64,6 +75,23 @@ impl Service {
             removed.push(Arc::downgrade(backend));
         }
         self.members.store(Arc::new(Members { backends, leader }));
+        drop(removed);
+
+        if let Some(meter) = self.meter.get().filter(|_| !instances.is_empty()) {
+            meter.set_failed_to_wake(false);
+            self.members_changed.notify_waiters();
+        }
+    }
+
+    /// Waits until a service with a meter has a backend.
+    pub(crate) async fn wait_for_members(&self) {
+        loop {
+            let changed = self.members_changed.notified();
+            if !self.members.load().backends.is_empty() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Whether a request is in flight to a present or a former member.

@@ -16,6 +16,10 @@ pub struct Limits {
     pub dial: Duration,
     /// Timeout for the response head, counted from when the backend last consumed part of the request.
     pub response_head: Duration,
+    /// How long a request waits for a job of its sleeping app.
+    pub wake: Duration,
+    /// How many requests may wait for one service.
+    pub held_requests: usize,
     /// How long a backend may be silent while a request waits before it is probed. Zero disables probes.
     pub backend_silence: Duration,
     /// Backends tried for one request.
@@ -69,6 +73,8 @@ impl Default for Limits {
         Self {
             dial: Duration::from_secs(1),
             response_head: Duration::from_secs(600),
+            wake: Duration::from_secs(60),
+            held_requests: 2000,
             backend_silence: Duration::from_secs(5),
             attempts: 4,
             idle: Duration::from_secs(300),

@@ -9,6 +9,7 @@ use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::demand_reports::DemandReports;
 use crate::event_stream::Events;
 use crate::guard::ConnectionLimiter;
 use crate::http::platform_api::PlatformApiGuard;
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
     pub(crate) metrics: RouterMetrics,
     pub(crate) events: Arc<Events>,
+    pub(crate) demand_reports: DemandReports,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) platform_api: PlatformApiGuard,
     pub(crate) private_clients: Arc<PrivateClients>,

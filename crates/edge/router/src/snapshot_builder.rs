@@ -39,6 +39,8 @@ pub(crate) struct SnapshotBuilder {
     /// The routes as the sources sent them, by id.
     routes: BTreeMap<Arc<str>, Arc<Route>>,
     policies: Policies,
+    /// A route or a policy has changed since the last snapshot.
+    has_route_changes: bool,
     next: Snapshot,
     services: BTreeMap<Arc<str>, Arc<Service>>,
     /// The latest instances of each service, including services from [`Change::Everything`] that no route names yet.
@@ -82,6 +84,7 @@ impl SnapshotBuilder {
             shared,
             routes: BTreeMap::new(),
             policies: Policies::default(),
+            has_route_changes: false,
             next: Snapshot::default(),
             services: BTreeMap::new(),
             memberships: BTreeMap::new(),
@@ -121,6 +124,7 @@ impl SnapshotBuilder {
     }
 
     async fn apply(&mut self, change: Change, budget: &mut YieldBudget) {
+        self.has_route_changes |= !matches!(change, Change::Members(_) | Change::Acme(_));
         match change {
             Change::Everything { routes, services } => {
                 let bundled: BTreeSet<Box<str>> =
@@ -246,7 +250,7 @@ impl SnapshotBuilder {
     /// Puts an HTTP route into the table with its current service and certificate.
     fn mount(&mut self, route: &Route, mount: Mount, protocol: BackendProtocol) {
         let id: Arc<str> = (*route.id).into();
-        let policy = self.policies.get(&route.id);
+        let policy = self.policies.get(&route.id).map(|served| &served.policy);
         let app_log = AppLog::of(route, policy.is_some_and(|policy| policy.log_requests));
         let policy = policy.map(|policy| Box::new(Policy::new(policy)));
         let http = HttpRoute {
@@ -398,6 +402,9 @@ impl SnapshotBuilder {
         let metrics = &self.shared.metrics;
         metrics.routes.set(i64::try_from(self.routes.len()).unwrap_or(i64::MAX));
         metrics.routes_invalid.set(i64::try_from(self.invalid.len()).unwrap_or(i64::MAX));
+        if self.next.synced && std::mem::take(&mut self.has_route_changes) {
+            self.shared.demand_reports.update(&self.routes, &self.policies, &self.services);
+        }
         self.shared.snapshot.store(Arc::new(self.next.clone()));
         for service in std::mem::take(&mut self.withdrawn) {
             if !self.memberships.contains_key(&service) {

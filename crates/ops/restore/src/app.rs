@@ -7,6 +7,7 @@ use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation, app_meta};
 use flynn_types::error::{ErrorCode, with_causes};
 use flynn_types::router::Route;
+use flynn_types::scaling::ScalingSettings;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use uuid::Uuid;
@@ -184,6 +185,8 @@ impl<'a> Restore<'a> {
         for Member { plan, app, snapshot, .. } in &mut progress.members {
             let mut meta = snapshot.insert(Snapshot::take(client, app).await?).app().meta.clone();
             meta.insert(UNFINISHED.to_owned(), self.cluster.ids.mark(&app.id, &plan.saved.app.id));
+            // The restore waits for exactly the saved number of jobs.
+            ScalingSettings::default().write(&mut meta);
             client.set_app_meta(&app.id, &meta).await.with_context(|| format!("mark app {}", app.name))?;
             if plan.existing().is_some() {
                 jobs::stop(client, app).await?;
@@ -290,9 +293,24 @@ impl<'a> Restore<'a> {
         // The backup may have been made in the middle of another restore.
         let mut meta = saved_meta(&saved.app);
         meta.remove(UNFINISHED);
+        let scaling = ScalingSettings::of(&meta);
+        ScalingSettings::default().write(&mut meta);
         let settings =
             json!({ "meta": meta, "strategy": saved.app.strategy, "deploy_timeout": saved.app.deploy_timeout });
-        client.update_app(&app.id, &settings).await.with_context(|| format!("set up app {name}")).map(drop)
+        client.update_app(&app.id, &settings).await.with_context(|| format!("set up app {name}"))?;
+
+        // A link or a limit that is newer than the backup may forbid these settings.
+        if scaling == ScalingSettings::default() {
+            return Ok(());
+        }
+        scaling.write(&mut meta);
+        match client.set_app_meta(&app.id, &meta).await {
+            Err(err) if err.status() == Some(400) => {
+                report(&format!("{name} neither sleeps nor scales by itself: {err}"))
+            }
+            other => _ = other.with_context(|| format!("set up app {name}"))?,
+        }
+        Ok(())
     }
 
     /// Creates the app with an id by which later restores find it. They must not take a copy for the original.

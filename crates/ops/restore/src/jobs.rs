@@ -29,6 +29,7 @@ pub(crate) struct Snapshot {
     mounts: Vec<VolumeMount>,
     routes: RouteSnapshot,
     jobs: Vec<Job>,
+    was_asleep: bool,
 }
 
 impl Snapshot {
@@ -49,6 +50,7 @@ impl Snapshot {
             mounts: client.volume_mounts(id).await.with_context(reading)?,
             routes: RouteSnapshot::take(client, id).await.with_context(reading)?,
             jobs: client.jobs(id).await.with_context(reading)?,
+            was_asleep: client.scaling(id).await.with_context(reading)?.is_some_and(|it| !it.asleep.is_empty()),
         })
     }
 
@@ -57,7 +59,7 @@ impl Snapshot {
     }
 
     pub(crate) fn was_running(&self) -> bool {
-        self.jobs.iter().any(|job| !job.kind.is_empty() && job.state == Some(JobState::Up))
+        self.was_asleep || self.jobs.iter().any(|job| !job.kind.is_empty() && job.state == Some(JobState::Up))
     }
 
     /// Waits until the jobs of the saved formations have been up for as long as a deployment of the saved app demands.

@@ -38,6 +38,7 @@ pub(crate) async fn restore(
                 let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
                 report(&format!("The link from {app} to {target} lacks one of its apps."))
             }
+            Err(err) if err.status() == Some(400) => report(&format!("A link is left out: {err}")),
             linked => linked?,
         }
     }

@@ -175,3 +175,36 @@ fn the_plan_says_how_to_remove_a_database_that_has_left_the_file() {
     project.cluster.apps.get_mut("web").unwrap().databases.insert("CACHE".into(), cache);
     assert!(project.plan().notes[0].1.contains("flynn -a shop-web resource remove redis 1a"));
 }
+
+#[test]
+fn a_file_sets_sleep_and_autoscaling_without_a_restart_and_leaves_the_count_to_the_autoscaler() {
+    let plain = "[apps.web]\nimage = 'shop'\npublic = true\n";
+    let elastic = format!("{plain}sleep.after = '15m'\nprocesses.web.autoscale = {{ max = 5, requests = 20 }}\n");
+    let mut project = Project::with("flynn.toml", plain);
+    project.apply();
+
+    project.write("flynn.toml", &elastic);
+    assert!(!project.plan().work["web"].releases);
+    project.apply();
+    let state = &mut project.cluster.apps.get_mut("web").unwrap().state;
+    assert_eq!(state.scaling.autoscale["web"].to_string(), "min=1 max=5 requests=20");
+    state.counts.insert("web".into(), 4);
+
+    let exported = flynn_project_plan::export("shop", &project.last, &project.cluster, &project.variables).unwrap();
+    project.write("flynn.toml", exported);
+    assert_eq!([project.plan().changes, project.plan().kept].concat(), []);
+
+    project.write("flynn.toml", plain);
+    project.apply();
+    assert_eq!(project.cluster.apps["web"].state.scaling, Default::default());
+
+    for (line, reason) in [
+        ("processes.web.count = 2", "either a count or autoscale"),
+        ("processes.web.volumes.'/data' = {}", "has a volume"),
+        ("sleep.ignore = ['/health/*']", "cannot ignore"),
+        ("[apps.proxy]\nimage = 'nginx'\ndepends_on = ['web']", "which sleeps"),
+    ] {
+        project.write("flynn.toml", format!("{elastic}{line}"));
+        project.assert_refused(reason);
+    }
+}

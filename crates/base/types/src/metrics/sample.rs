@@ -20,6 +20,8 @@ pub mod column {
     pub const RESTARTS: usize = 1;
     pub const JOB_MEMORY: usize = 2;
     pub const JOB_MEMORY_LIMIT: usize = 3;
+    /// One for each job in each sample.
+    pub const JOB_SAMPLES: usize = 4;
 
     pub const LOAD_HUNDREDTHS: usize = 0;
     pub const CORES: usize = 1;
@@ -42,7 +44,7 @@ impl Kind {
     fn is_sum(self, column: usize) -> bool {
         match self {
             Self::Traffic => true,
-            Self::Process => column <= column::RESTARTS,
+            Self::Process => matches!(column, column::CPU_MICROS | column::RESTARTS | column::JOB_SAMPLES),
             Self::Host => false,
         }
     }

@@ -87,15 +87,6 @@ async fn set_database_available(company: &Company, is_available: bool) {
     }
 }
 
-async fn wait_for_listed_build(company: &Company, text: &str) {
-    let listed = async {
-        while !company.controller.get("/apps/shop/builds").await.text().contains(text) {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(flynn_test_support::timeout::seconds(30), listed).await.expect(text);
-}
-
 #[tokio::test]
 async fn a_push_during_a_failover_is_built_afterwards() {
     let company = Company::new().await;
@@ -107,7 +98,7 @@ async fn a_push_during_a_failover_is_built_afterwards() {
     push(&company, &repository, "GitHub", "main").await.says(202, "when it is back");
     set_database_available(&company, true).await;
 
-    wait_for_listed_build(&company, "queued").await;
+    company.controller.wait_for_text("/apps/shop/builds", "queued").await;
     assert_eq!(claim(&company).await.unwrap().build.author, "GitHub user pusher");
 }
 

@@ -86,4 +86,6 @@ pub fn endpoints() -> Endpoints {
         .merge(flynn_notifications::endpoints())
         .merge(flynn_people::endpoints())
         .merge(flynn_projects::endpoints())
+        .merge(flynn_promotions::endpoints())
+        .merge(flynn_scaling::endpoints())
 }

@@ -17,6 +17,7 @@ use flynn_types::discoverd::validate_service_name;
 use flynn_types::error::ApiError;
 use flynn_types::host::metadata;
 use flynn_types::network::{AppLink, Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS};
+use flynn_types::scaling::ScalingSettings;
 use ipnet::Ipv4Net;
 
 /// The jobs of a host that does not respond count as unknown addresses.
@@ -130,6 +131,10 @@ async fn link(
     let mut teams = BTreeSet::new();
     for id in BTreeSet::from([&app.id, &target.app.id]) {
         let locked = store::app::lock(change.sql(), id).await?;
+        if locked.id == target.app.id && ScalingSettings::of(&locked.meta).sleep.is_some() {
+            let name = &locked.name;
+            return Err(invalid("", format!("a link would not wake {name}: type `flynn -a {name} sleep off` first")));
+        }
         teams.insert(store::access::get(change.sql(), locked.uuid()?).await?.team);
     }
     if teams.len() > 1 && !caller.is_admin() {

@@ -46,7 +46,7 @@ fn wire_fields(schema: &Value, path: &str) -> BTreeSet<String> {
     let json_type = schema["type"].as_str().or(schema["oneOf"][0]["type"].as_str()).unwrap_or("any");
     let json_type = if schema["format"] == "date-time" { "time" } else { json_type };
     let mut fields = BTreeSet::from([format!("{path}: {json_type}")]);
-    if let Some(item) = schema.get("items").or(schema.get("additionalProperties")) {
+    if let Some(item) = schema.get("items").or(schema.get("additionalProperties")).filter(|item| **item != false) {
         fields.extend(wire_fields(item, &format!("{path}.*")));
     }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {

@@ -27,6 +27,7 @@ async fn the_status_has_the_last_result_of_each_task() {
 
     let results: Vec<_> = tasks.iter().map(|task| json!([task["name"], task["error"]])).collect();
     let expected = [
+        json!(["autoscaler", null]),
         json!(["builds", null]),
         json!(["dashboard-route", "the cluster has no system app controller yet"]),
         json!(["deletions", null]),

@@ -16,7 +16,9 @@ use flynn_types::notification::{NewChannel, NotificationSettings};
 use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
 use flynn_types::parts::NewDownload;
+use flynn_types::promotion::NewPromotion;
 use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::scaling::{Autoscale, QueueLength, Sleep};
 use flynn_types::setup::{DnsZone, PlatformCertificates};
 use flynn_types::source::{BuildProgress, HostKey, RepositorySettings, Source};
 use flynn_types::team::NewLimit;
@@ -149,6 +151,10 @@ macro_rules! bodies {
 }
 
 bodies! {
+    Sleep: [Rule::Required("after")], [("after", SHORT), ("ignore", NAMES)];
+    Autoscale: [], [("min", U32), ("max", U32), ("requests", U32), ("cpu", U32), ("queue", U32)];
+    QueueLength: [], [("length", U32)];
+    NewPromotion: [Rule::Required("from")], [("from", NAME), ("release", NAME)];
     App: [Rule::OneOf("strategy", &STRATEGIES)], [
         ("id", NAME), ("name", LONG), ("meta", TEXT_MAP), ("strategy", LONG), ("release", LONG),
         ("deploy_timeout", I32), ("created_at", TIME), ("updated_at", TIME),

@@ -12,7 +12,7 @@ use flynn_core::auth::{Authorized, Caller, Permission, Rights};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_store::Result;
 use flynn_types::access::Action;
-use flynn_types::metrics::{AppMetrics, ClusterMetrics, MetricsQuery};
+use flynn_types::metrics::{AppMetrics, ClusterMetrics, MetricsQuery, Values};
 
 use crate::chart::Axis;
 use crate::prometheus;
@@ -20,6 +20,16 @@ use crate::samples::collect;
 
 /// By then, all hosts have taken the last sample of a minute.
 const SETTLE_SECONDS: i64 = 10;
+
+/// The charts of an app.
+#[derive(serde::Serialize, schemars::JsonSchema)]
+#[schemars(rename = "AppMetrics")]
+struct AppCharts {
+    #[serde(flatten)]
+    metrics: AppMetrics,
+    /// By process type: the mean number of jobs in each step.
+    jobs: BTreeMap<String, Values>,
+}
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -34,10 +44,10 @@ async fn of_app(
     State(api): State<ApiState>,
     Authorized(app): Authorized,
     QueryInput(query): QueryInput<MetricsQuery>,
-) -> Result<Json<AppMetrics>> {
+) -> Result<Json<AppCharts>> {
     let axis = Axis::of(&query, Utc::now().timestamp())?;
     let (series, missing_hosts) = collect(&api, &axis.query(Some(&app.id))).await?;
-    Ok(Json(axis.app(&series, missing_hosts)))
+    Ok(Json(AppCharts { jobs: axis.jobs(&series), metrics: axis.app(&series, missing_hosts) }))
 }
 
 async fn of_hosts(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_core::schedule_times::Times;
-use flynn_core::{deleted, formations, resources, routes};
+use flynn_core::{apps, deleted, formations, resources, routes};
 use flynn_database::tasks::{Start, Task};
 use flynn_job_options::JobOptions;
 use flynn_project_plan::{Address, AppState, LiveApp};
@@ -13,6 +13,7 @@ use flynn_types::controller::{App, EventType, Schedule};
 use flynn_types::id::AppId;
 use flynn_types::network::TCP_ROUTE_PORTS;
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::scaling::ScalingSettings;
 
 use super::step::Step;
 use crate::{live, table};
@@ -50,6 +51,9 @@ impl Step<'_> {
                 }
             }
             targets.push((app, target));
+        }
+        for (app, target) in targets.iter().filter(|(app, target)| ScalingSettings::of(&app.meta) != target.scaling) {
+            apps::set_scaling(self.api, &mut change, app, &target.scaling).await?;
         }
         self.set_routes(&mut change, &targets).await?;
 

@@ -6,6 +6,7 @@ use flynn_project_plan::Goal;
 use flynn_project_types::receiver::CodeOrder;
 use flynn_types::access::Role;
 use flynn_types::controller::{Processes, VolumeMount};
+use flynn_types::scaling::Autoscale;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -63,4 +64,5 @@ pub(crate) struct Snapshot {
     pub(crate) short_names: BTreeSet<String>,
     pub(crate) deploy_timeout: i32,
     pub(crate) strategy: String,
+    pub(crate) autoscale: BTreeMap<String, Autoscale>,
 }

@@ -1,10 +1,12 @@
 //! Does everything that the running jobs do not notice: it adds releases, volumes and names.
 
+use flynn_core::apps;
 use flynn_core::limits::LimitCheck;
 use flynn_core::releases::{self, ReleaseOptions};
 use flynn_project_plan::AppState;
 use flynn_store::{self as store, ArtifactUuid, Change, Error, HasUuid as _, ReleaseUuid, Result};
 use flynn_types::controller::{App, Release, VolumeMount};
+use flynn_types::scaling::ScalingSettings;
 use flynn_types::team::TeamLimit;
 use uuid::Uuid;
 
@@ -13,8 +15,16 @@ use super::step::Step;
 use crate::{publish, table};
 
 fn snapshot(state: &AppState) -> Snapshot {
-    let AppState { release, counts, mounts, short_names, deploy_timeout, strategy, .. } = state.clone();
-    Snapshot { release_id: release.id, counts, mounts, short_names, deploy_timeout, strategy }
+    let AppState { release, counts, mounts, short_names, deploy_timeout, strategy, scaling, .. } = state.clone();
+    Snapshot {
+        release_id: release.id,
+        counts,
+        mounts,
+        short_names,
+        deploy_timeout,
+        strategy,
+        autoscale: scaling.autoscale,
+    }
 }
 
 impl Step<'_> {
@@ -82,6 +92,13 @@ impl Step<'_> {
         if (app.deploy_timeout, &app.strategy) != (settings.deploy_timeout, &settings.strategy) {
             app = App { deploy_timeout: settings.deploy_timeout, strategy: settings.strategy.clone(), ..app };
             store::app::update(change.sql(), &app).await?;
+        }
+
+        // A rule that the file has ended must not fight the count that replaces it.
+        let mut scaling = ScalingSettings::of(&app.meta);
+        if scaling.autoscale != settings.autoscale {
+            scaling.autoscale.clone_from(&settings.autoscale);
+            app = apps::set_scaling(self.api, change, &app, &scaling).await?;
         }
         table::set_short_names(change.sql(), app.uuid()?, &settings.short_names).await?;
         self.set_mounts(change, &app, &settings.mounts).await?;

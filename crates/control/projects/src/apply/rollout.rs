@@ -3,9 +3,10 @@
 use flynn_core::auth::Caller;
 use flynn_core::limits::LimitCheck;
 use flynn_core::platform_guard::PlatformGuard;
-use flynn_core::{deployments, formations, operations, releases};
+use flynn_core::{deployments, formations, jobs, operations, releases};
 use flynn_store::{self as store, Change, DeploymentUuid, Error, Result};
-use flynn_types::controller::{DeploymentStatus, Formation, Processes};
+use flynn_types::controller::{Formation, Processes};
+use flynn_types::scaling::ScalingSettings;
 use flynn_types::team::TeamLimit;
 
 use super::step::{POLL_INTERVAL, Step, failure};
@@ -74,7 +75,9 @@ impl Step<'_> {
         if !notes.has_started || notes.rollback_id.is_some() {
             return Ok(());
         }
-        self.stop_command(service).await;
+        if let Some(id) = &notes.job_id {
+            jobs::stop_command(self.api, id).await;
+        }
 
         if let Some(id) = &notes.deployment_id {
             match deployments::cancel(self.api, DeploymentUuid::parse(id)?).await {
@@ -159,19 +162,7 @@ impl Step<'_> {
     /// Returns the reason if the deployment fails.
     async fn wait_for_deployment(&self, id: Option<&str>) -> Result<Option<String>> {
         let Some(id) = id.map(DeploymentUuid::parse).transpose()? else { return Ok(None) };
-        loop {
-            let deployment = store::deployment::get(&mut *self.api.sql().await?, id).await?;
-            match (deployment.finished_at, deployment.status) {
-                (None, _) => tokio::time::sleep(POLL_INTERVAL).await,
-                (_, Some(DeploymentStatus::Complete)) => return Ok(None),
-                _ => break,
-            }
-        }
-
-        let select = sqlx::query_scalar(
-            "SELECT coalesce(failure, 'its deployment has failed') FROM deployments WHERE deployment_id = $1",
-        );
-        Ok(Some(select.bind(id).fetch_one(&mut *self.api.sql().await?).await?))
+        deployments::wait_for_end(self.api, id).await
     }
 
     /// The process types that `counts` lacks get no jobs.
@@ -180,6 +171,10 @@ impl Step<'_> {
         let present = live::counts(&mut *self.api.sql().await?, &app).await?;
         let mut processes: Processes = present.keys().map(|kind| (kind.clone(), 0)).chain(counts.clone()).collect();
         processes.retain(|kind, count| *count != present.get(kind).copied().unwrap_or_default());
+
+        // The autoscaler may have changed a count since the apply has noted it.
+        let rules = ScalingSettings::of(&app.meta).autoscale;
+        processes.retain(|kind, count| *count == 0 || !rules.contains_key(kind) || present.get(kind) <= Some(&0));
         if processes.is_empty() {
             return Ok(());
         }

@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
-use flynn_core::hosts::{self, Host, host_error};
 use flynn_core::jobs::{self, JobPlan};
 use flynn_project_plan::RELEASE_TYPE;
 use flynn_store::{self as store, ReleaseUuid, Result};
-use flynn_types::controller::NewJob;
-use flynn_types::error::ApiError;
-use flynn_types::host::metadata;
-use flynn_types::init::FAIL_IF_STOPPED;
-use tokio::time::Instant;
+use flynn_types::controller::{NewJob, ProcessType};
 
-use super::step::{POLL_INTERVAL, Step, failure};
+use super::step::{Step, failure};
 
 /// Unless the app has a `start_timeout`. A server that was taken for a task would otherwise hold its project for ever.
 const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -33,12 +28,7 @@ impl Step<'_> {
             return Ok(());
         }
 
-        let mut job = NewJob { release_id: release.id.clone(), release_env: true, ..NewJob::default() };
-        if let Some(process) = process {
-            (job.args, job.env, job.resources) = (process.args.clone(), process.env.clone(), process.resources.clone());
-            job.env.insert(FAIL_IF_STOPPED.to_owned(), "true".to_owned());
-            job.meta.insert(metadata::TYPE.to_owned(), RELEASE_TYPE.to_owned());
-        }
+        let job = jobs::release_command(&release.id, process.unwrap_or(&ProcessType::default()));
         let mut plan = jobs::plan(self.api, &release.app_id, job).await?;
         match owner {
             Some(owner) => self.borrow_volumes(&mut plan, &owner).await?,
@@ -70,44 +60,14 @@ impl Step<'_> {
             if self.caller.is_bound_by_teams() {
                 plan.check_quota(self.api).await?;
             }
-            let host = plan
-                .hosts(self.api)
-                .await?
-                .into_iter()
-                .next()
-                .ok_or_else(|| ApiError::unavailable("no host takes jobs"))?;
-            self.notes_of(service).job_id = Some(format!("{}-{}", host.id, uuid::Uuid::new_v4()));
+            self.notes_of(service).job_id = Some(plan.choose_id(self.api).await?);
             self.save().await?;
         }
 
-        let (host, id) = self.job_of(service).await?;
-        let deadline = Instant::now() + timeout;
-        let problem = loop {
-            match host.client.job(&id).await {
-                Err(err) if err.is_not_found() => {
-                    host.client.add_job_even_draining(&plan.host_job(&id, false)).await.map_err(host_error)?;
-                }
-                Err(err) => return Err(host_error(err)),
-                Ok(job) if job.status.is_active() && Instant::now() > deadline => {
-                    break format!("it still runs after {} s", timeout.as_secs());
-                }
-                Ok(job) if job.status.is_active() => {}
-                Ok(job) if job.error.is_none() && job.exit_status == Some(0) => return Ok(()),
-                Ok(job) => break job.error.unwrap_or_else(|| format!("exit status {}", job.exit_status.unwrap_or(-1))),
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        };
-        Err(failure(format!("the command of {service} has failed: {problem}{}", self.last_lines(&id).await)))
-    }
-
-    async fn job_of(&self, service: &str) -> Result<(Host, String)> {
-        let id = self.notes.apps[service].job_id.clone().ok_or(store::Error::NotFound)?;
-        Ok((hosts::find(self.api, id.split('-').next().unwrap_or_default()).await?, id))
-    }
-
-    pub(super) async fn stop_command(&self, service: &str) {
-        if let Ok((host, id)) = self.job_of(service).await {
-            let _ = host.client.stop_job(&id).await; // it has usually ended
+        let id = self.notes.apps[service].job_id.as_deref().unwrap_or_default();
+        match plan.run_once(self.api, id, timeout).await? {
+            Some(problem) => Err(failure(format!("the command of {service} has failed: {problem}"))),
+            None => Ok(()),
         }
     }
 }

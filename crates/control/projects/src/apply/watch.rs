@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_backup::uptime::Uptime;
-use flynn_core::hosts;
+use flynn_core::jobs::last_lines;
 use flynn_store::{self as store, HasUuid as _, Result};
 use flynn_types::controller::{Job, JobState};
 use tokio::time::Instant;
@@ -13,19 +13,22 @@ use super::step::{POLL_INTERVAL, Step, failure};
 
 /// The scheduler restarts a job five times at once, and then every ten seconds.
 const MAX_RESTARTS: i32 = 7;
-const MAX_LOG_LINES: usize = 15;
-/// The end of a job may be recorded before its last lines.
-const LOG_DELAY: Duration = Duration::from_millis(300);
 
 impl Step<'_> {
     pub(super) async fn wait_until_healthy(&self, service: &str, count: i64) -> Result<()> {
         let app = self.app(service).await?;
-        let count = usize::try_from(count).unwrap_or_default();
         let timeout = Duration::from_secs(app.deploy_timeout.unsigned_abs().into());
         let (mut uptime, started_at) = (Uptime::new(app.min_uptime()), Instant::now());
 
         let mut forgiven = None;
         loop {
+            // An app falls asleep only after its jobs have been up.
+            let asleep = store::health::sleeping_types(&mut *self.api.sql().await?, &[app.uuid()?]).await?;
+            let counts = &self.notes.apps[service].counts;
+            let resting: i64 = asleep.values().flatten().filter_map(|kind| counts.get(kind)).sum();
+            let resting = if started_at.elapsed() > app.min_uptime() + POLL_INTERVAL { resting } else { 0 };
+            let count = usize::try_from(count - resting).unwrap_or_default();
+
             let mut jobs = store::job::of_app(&mut *self.api.sql().await?, app.uuid()?).await?;
             jobs.retain(|job| {
                 job.release_id == app.release_id && self.notes.apps[service].counts.get(&job.kind) > Some(&0)
@@ -78,18 +81,6 @@ impl Step<'_> {
             (None, Some(status)) => format!("exit status {status}"),
             (None, None) => "its health check fails".to_owned(),
         };
-        cause + &self.last_lines(&job.id).await
-    }
-
-    /// Returns the end of a job's log, with a line break before each line.
-    pub(super) async fn last_lines(&self, job_id: &str) -> String {
-        let Ok(host) = hosts::find(self.api, job_id.split('-').next().unwrap_or_default()).await else {
-            return String::new();
-        };
-        tokio::time::sleep(LOG_DELAY).await;
-
-        let log = flynn_core::jobs::log_end(&host.client, job_id, true).await;
-        let lines: Vec<_> = log.lines().collect();
-        lines[lines.len().saturating_sub(MAX_LOG_LINES)..].iter().map(|line| format!("\n  {line:.500}")).collect()
+        cause + &last_lines(self.api, &job.id).await
     }
 }

@@ -28,7 +28,7 @@ impl World {
         let key = FormationKey::new(&app.id, &release.id);
         let index = match self.formation_keys.get(&key) {
             Some(index) => *index,
-            None => self.insert_formation(Formation::new(key)),
+            None => self.insert_formation(Formation::new(key.clone())),
         };
         let formation = &mut self.formations[index];
         formation.last_seen = now;
@@ -41,6 +41,7 @@ impl World {
         self.dirty.fetches.remove(&index);
         self.formations[index].fetch = Fetch::No;
         self.update_watched_services(index);
+        self.review_sleep(&key.app, now);
         self.mark_formation(index);
     }
 
@@ -98,6 +99,7 @@ impl World {
                 formation.deleted = true;
                 formation.scale_to_zero();
                 self.update_watched_services(index);
+                self.review_sleep(&key.app, now);
                 self.mark_formation(index);
             }
             FetchOutcome::Failed => {
@@ -112,7 +114,10 @@ impl World {
         let Some(spec) = &mut self.formations[index].spec else { return };
         let Some(scale) = spec.scale.as_mut().filter(|scale| scale.id == request) else { return };
         match outcome {
-            WriteOutcome::Done | WriteOutcome::Refused => spec.scale = None,
+            WriteOutcome::Done | WriteOutcome::Refused => {
+                spec.scale = None;
+                self.review_sleep(&key.app, now);
+            }
             WriteOutcome::Failed => {
                 scale.completion = ReportState::RetryAt(now + RETRY_DELAY);
                 self.set_timer(now + RETRY_DELAY, Timer::Formation(index));

@@ -175,6 +175,9 @@ impl World {
             self.touch(index);
         }
         self.hold_volumes(index);
+        if let Some(formation) = formation {
+            self.stay_awake_for(formation, &report.kind, now);
+        }
     }
 
     /// Returns the formation. For an unknown one, creates a placeholder and schedules a fetch.

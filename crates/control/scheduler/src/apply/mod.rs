@@ -5,6 +5,7 @@ mod hosts;
 mod jobs;
 mod leadership;
 mod routing;
+mod sleep;
 mod volumes;
 
 use crate::event::{Event, Response};
@@ -21,7 +22,9 @@ impl World {
             Event::Leader { ours, term } => self.on_leader(ours, term, now),
             Event::InstanceUp { service, instance, job } => self.instance_up(&service, &instance, job, now),
             Event::InstanceDown { service, instance } => drop(self.routing.instance_down(&service, &instance)),
-            Event::RouterUp(router) => drop(self.routing.routers.remove(&router)),
+            Event::RouterUp(router) => self.router_up(&router),
+            Event::RouterDemand { router, demand } => self.on_demand(&router, demand, now),
+            Event::RouterSilent(router) => self.router_silent(&router, now),
             Event::RouterSnapshot { router, snapshot } => self.router_snapshot(&router, &snapshot, now),
             Event::RouterDown(router) => self.router_down(&router, now),
             Event::Router { router, event } => self.router_event(&router, &event, now),

@@ -13,7 +13,19 @@ impl World {
         self.routing_changed(job, now);
     }
 
+    pub(super) fn router_up(&mut self, router: &str) {
+        self.routing.routers.remove(router);
+        self.sleepers.demands.forget(router);
+    }
+
+    pub(super) fn router_silent(&mut self, router: &str, now: Time) {
+        self.sleepers.demands.mark_silent(router);
+        self.review_all_sleepers(now);
+    }
+
     pub(super) fn router_down(&mut self, router: &str, now: Time) {
+        self.sleepers.demands.forget(router);
+        self.review_all_sleepers(now);
         for job in self.routing.routers.remove(router) {
             self.routing_changed(job, now);
         }
@@ -21,6 +33,8 @@ impl World {
 
     pub(super) fn router_snapshot(&mut self, router: &str, snapshot: &Snapshot, now: Time) {
         self.routing.routers.add_snapshot(router, snapshot);
+        self.sleepers.demands.note_other_item(router);
+        self.review_all_sleepers(now);
 
         // Only these jobs wait for a router to add them.
         let starting = self.jobs.iter().filter(|(_, job)| matches!(job.phase, Phase::Starting { .. }));
@@ -32,6 +46,12 @@ impl World {
     pub(super) fn router_event(&mut self, router: &str, event: &StreamEvent, now: Time) {
         if let Some(job) = self.routing.routers.apply(router, event) {
             self.routing_changed(job, now);
+        }
+
+        if self.sleepers.demands.note_other_item(router) {
+            self.review_all_sleepers(now);
+        } else if let Some(route) = &event.route {
+            self.review_sleepers_of([&route.service], now);
         }
     }
 

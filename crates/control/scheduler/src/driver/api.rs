@@ -1,4 +1,6 @@
-//! The scheduler's HTTP API: health, debug state, restarts of jobs, and hosts for one-off jobs.
+//! The scheduler's HTTP API: health, debug state, restarts of jobs, hosts for one-off jobs, and the load of services.
+
+use std::collections::BTreeMap;
 
 use axum::extract::{Path, State};
 use axum::http::Method;
@@ -21,6 +23,7 @@ fn endpoints(version: &str) -> Endpoints<Handle> {
         .route(Method::GET, "/debug/state", Allow::Hosts, state)
         .route(Method::POST, "/jobs/{job}/restart", Allow::HOST_CONTROLLERS, restart)
         .route(Method::GET, "/placement/{memory}", Allow::HOST_CONTROLLERS, placement)
+        .route(Method::GET, "/requests-in-flight", Allow::HOST_CONTROLLERS, requests_in_flight)
 }
 
 /// Returns the routes. The health endpoint reports `version`.
@@ -48,4 +51,8 @@ async fn restart(State(handle): State<Handle>, Path(job): Path<String>) -> Resul
 
 async fn placement(State(handle): State<Handle>, Path(memory): Path<i64>) -> Json<Vec<HostId>> {
     Json(handle.placement(memory).await.unwrap_or_default())
+}
+
+async fn requests_in_flight(State(handle): State<Handle>) -> Json<BTreeMap<String, f64>> {
+    Json(handle.requests_in_flight().await.unwrap_or_default())
 }

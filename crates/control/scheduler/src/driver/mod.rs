@@ -71,6 +71,12 @@ impl Handle {
         hosts.await.ok()
     }
 
+    async fn requests_in_flight(&self) -> Option<BTreeMap<String, f64>> {
+        let (response, requests) = oneshot::channel();
+        self.0.send(Input::RequestsInFlight(response)).await.ok()?;
+        requests.await.ok()
+    }
+
     async fn send(&self, event: Event) {
         let _ = self.0.send(Input::Event(Box::new(event))).await; // closed at shutdown
     }
@@ -87,6 +93,7 @@ enum Input {
     Event(Box<Event>),
     RouterBatch { events: Vec<Event>, _slot: OwnedSemaphorePermit },
     State(oneshot::Sender<Value>),
+    RequestsInFlight(oneshot::Sender<BTreeMap<String, f64>>),
     Placement { memory: i64, response: oneshot::Sender<Vec<HostId>> },
 }
 
@@ -244,6 +251,7 @@ impl Driver {
             }
             Input::RouterBatch { events, .. } => events.into_iter().for_each(|event| self.world.apply(event, now)),
             Input::Placement { memory, response } => drop(response.send(self.world.hosts_for_one_off_job(memory, now))),
+            Input::RequestsInFlight(response) => drop(response.send(self.world.sleepers.demands.in_flight())),
             Input::State(sender) => drop(sender.send(debug_state::state(&self.world, &self.config.job_id))),
         }
     }

@@ -56,6 +56,7 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
             let Some(router) = event.instance else { continue };
             match event.kind {
                 EventKind::Up | EventKind::Update if !followed.contains_key(&router.id) => {
+                    inbox.put(Event::RouterSilent(router.id.clone())).await;
                     let events = follow(inbox.clone(), connector.clone(), router.id.clone(), router.addr);
                     let delay = if followed.len() < EAGER_ROUTERS { Duration::ZERO } else { FIRST_SNAPSHOT_TIMEOUT };
                     let first_snapshot = wait_for_snapshot(connector.cache.subscribe(), delay);
@@ -87,6 +88,7 @@ async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
                     backoff.reset();
                     inbox.put_router_batch(batch).await;
                 }
+                inbox.put(Event::RouterSilent(id.clone())).await;
             }
             Err(err) => debug!(router = id, %err, "cannot read the router's events"),
         }
@@ -106,7 +108,7 @@ impl Connector {
     /// Opens a router's stream, and translates its items.
     async fn events(&self, id: &str, addr: &str) -> Result<impl Stream<Item = Event> + Unpin, ClientError> {
         let offered = self.cache.borrow().clone();
-        let items = self.open(addr, &format!("types={EVENT_TYPES}&snapshot={}", offered.digest)).await?;
+        let items = self.open(addr, &format!("types={EVENT_TYPES}&demand=true&snapshot={}", offered.digest)).await?;
         Ok(items.filter_map(move |item| {
             let item = item.inspect_err(|err| debug!(router = id, %err, "cannot read the router's events"));
             std::future::ready(item.ok().map(|item| self.translate(id.to_owned(), item, &offered)))
@@ -116,6 +118,7 @@ impl Connector {
     fn translate(&self, router: String, item: Item, offered: &CachedSnapshot) -> Event {
         match item {
             Item::Event(event) => Event::Router { router, event: *event },
+            Item::Demand(demand) => Event::RouterDemand { router, demand },
             Item::Opening(Opening { snapshot: None, .. }) => {
                 Event::RouterSnapshot { router, snapshot: Arc::clone(&offered.snapshot) }
             }

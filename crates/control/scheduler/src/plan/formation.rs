@@ -59,6 +59,11 @@ impl<'a> Draft<'a> {
     fn ordinary_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
         let desired = self.world.guarded_count(formation, kind);
         let mut jobs = self.evict_by_tags(kind);
+        let world = self.world;
+        for job in jobs.extract_if(.., |job| kind.half_stopped.contains(&world.jobs[*job].uuid)) {
+            self.stop(job);
+        }
+
         let has_data = kind.keeps_data() || formation.borrows_volumes();
         if has_data {
             self.stop_for_restart(&mut jobs);

@@ -60,6 +60,8 @@ pub(super) struct Cluster {
     pub(super) compare: bool,
     /// Applied to every plan, to break a rule on purpose.
     pub(super) mutation: Option<Mutation>,
+    /// The jobs that a host was asked to take out of their services.
+    pub(super) deregistered: BTreeSet<JobUuid>,
     /// All committed actions.
     pub(super) committed: Vec<Action>,
 }
@@ -87,6 +89,7 @@ impl Cluster {
             log: Vec::new(),
             compare: true,
             mutation: None,
+            deregistered: BTreeSet::new(),
             committed: Vec::new(),
         };
         for number in 1..=hosts {

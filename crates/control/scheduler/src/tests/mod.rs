@@ -11,3 +11,4 @@ mod placement;
 mod rolling;
 mod scale;
 mod services;
+mod sleep;

@@ -43,6 +43,8 @@ pub(crate) enum Timer {
     SaveVolumes,
     Fetch(FormationIndex),
     TakeOver,
+    /// For the app of this formation.
+    Sleep(FormationIndex),
 }
 
 impl World {
@@ -83,6 +85,11 @@ impl World {
                 }
             }
             Timer::TakeOver => {}
+            Timer::Sleep(index) => {
+                if let Some(formation) = self.formations.find(index) {
+                    self.review_sleep(&formation.key.app.clone(), now);
+                }
+            }
         }
     }
 

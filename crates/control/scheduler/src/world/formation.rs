@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use flynn_types::controller::{App, ExpandedFormation, ProcessType, Processes, Release, Tags, VolumeReq};
-use flynn_types::id::{AppId, JobId, ReleaseId};
+use flynn_types::id::{AppId, JobId, JobUuid, ReleaseId};
 use flynn_types::image::Artifact;
 use flynn_types::resource::{ResourceType, Resources};
+use flynn_types::scaling::ScalingSettings;
 use flynn_types::time::GoTime;
 
 use super::job::{Job, JobIndex};
 use super::scale::PendingScale;
+use super::sleep::SleepTimes;
 use crate::arena::Index;
 use crate::time::Time;
 
@@ -84,6 +86,7 @@ pub struct FormationSpec {
     pub tags: Tags,
     /// The scale request whose outcome must be reported.
     pub(crate) scale: Option<PendingScale>,
+    pub(crate) sleep_times: Option<SleepTimes>,
 }
 
 /// The state of fetching a formation from the controller.
@@ -104,6 +107,12 @@ pub(crate) struct TypeState {
     pub(crate) previous_count: usize,
     pub(crate) omni: bool,
     pub(crate) service: Option<Arc<str>>,
+    /// That service, and those of its ports.
+    pub(crate) services: Vec<Arc<str>>,
+    /// It wants no jobs until its app gets a request.
+    pub(crate) is_asleep: bool,
+    /// The jobs that an earlier leader has begun to put to sleep.
+    pub(crate) half_stopped: Vec<JobUuid>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) requests: ResourceAmounts,
     pub(crate) volumes: Vec<VolumeReq>,
@@ -141,6 +150,9 @@ impl TypeState {
             previous_count: 0,
             omni: false,
             service: None,
+            services: Vec::new(),
+            is_asleep: false,
+            half_stopped: Vec::new(),
             tags: Vec::new(),
             requests: ResourceAmounts::of(&Resources::default()),
             volumes: Vec::new(),
@@ -162,6 +174,9 @@ impl TypeState {
         let Some(process) = process else { return };
         self.omni = process.omni;
         self.service = (!process.service.is_empty()).then(|| process.service.as_str().into());
+        let of_ports = process.ports.iter().filter_map(|port| Some(port.service.as_ref()?.name.as_str()));
+        let others = of_ports.filter(|name| *name != process.service).map(Arc::from);
+        self.services = self.service.clone().into_iter().chain(others).collect();
         self.requests = ResourceAmounts::of(&process.resources);
         self.volumes.clone_from(&process.volumes);
         if process.deprecated_data && self.volumes.is_empty() {
@@ -260,6 +275,7 @@ impl Formation {
             counts: update.processes.clone(),
             tags: update.tags.clone(),
             scale,
+            sleep_times: sleep_times(app),
         });
         true
     }
@@ -275,7 +291,17 @@ impl Formation {
         self.spec.is_some() || self.deleted
     }
 
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.types.iter().any(|kind| kind.is_asleep)
+    }
+
     pub(crate) fn is_scaled_up(&self) -> bool {
         self.types.iter().any(|kind| kind.count > 0)
     }
+}
+
+fn sleep_times(app: &App) -> Option<SleepTimes> {
+    let sleep = ScalingSettings::of(&app.meta).sleep.filter(|_| !app.is_system())?;
+    // A deployment forgives one exit, and then watches the job's replacement.
+    Some(SleepTimes { idle_time: sleep.idle_time().ok()?, watch_time: 2 * app.min_uptime() })
 }

@@ -1,6 +1,7 @@
 //! The known state of the cluster, with the indexes and change tracking that make planning cheap.
 
 mod change_tracking;
+mod demand;
 mod formation;
 mod host;
 mod ids;
@@ -9,6 +10,7 @@ pub(crate) mod loan;
 mod routers;
 mod routing;
 mod scale;
+mod sleep;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,11 +31,13 @@ pub(crate) use host::{Check, DEFAULT_MAX_JOBS, Listing};
 pub(crate) use ids::{IdGenerator, Tombstones};
 pub(crate) use job::SaveState;
 pub(crate) use scale::{PLACE_TIMEOUT, PendingScale, ReportState};
+pub(crate) use sleep::{SleepTimes, Sleeper};
 
 use crate::arena::Arena;
 use crate::time::Time;
 use change_tracking::DirtySet;
 use routing::Routing;
+use sleep::Sleepers;
 use volume::Volumes;
 
 /// How long a new leader waits for host listings.
@@ -74,6 +78,7 @@ pub struct World {
     pub(crate) stopped: usize,
     pub(crate) volumes: Volumes,
     pub(crate) routing: Routing,
+    pub(crate) sleepers: Sleepers,
     pub(crate) services: BTreeMap<String, BTreeSet<FormationIndex>>,
     pub(crate) sinks: Option<BTreeMap<String, Sink>>,
     /// Records of jobs that no host runs, to be marked as down.
@@ -113,6 +118,7 @@ impl World {
             stopped: 0,
             volumes: Volumes::default(),
             routing: Routing::default(),
+            sleepers: Sleepers::default(),
             services: BTreeMap::new(),
             sinks: None,
             orphans: BTreeMap::new(),
@@ -225,6 +231,9 @@ impl World {
 
     /// Returns the requested count. A critical app scaled to zero keeps its previous count until another release runs.
     pub(crate) fn guarded_count(&self, formation: &Formation, kind: &TypeState) -> usize {
+        if kind.is_asleep {
+            return 0;
+        }
         if kind.count > 0 || !formation.is_critical() || (kind.previous_count == 0 && kind.jobs.is_empty()) {
             return kind.count;
         }

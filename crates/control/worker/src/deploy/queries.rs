@@ -243,6 +243,13 @@ pub(super) async fn observe(
     Ok(observed)
 }
 
+/// Returns the deployment's counts, which the autoscaler may have raised since it began.
+pub(super) async fn present_counts(pool: &PgPool, deployment: &Deployment) -> Result<Processes, sqlx::Error> {
+    let select = sqlx::query_scalar("SELECT processes FROM deployments WHERE deployment_id = $1");
+    let stored = select.bind(deployment.id.uuid()).fetch_optional(pool).await?;
+    Ok(stored.map_or_else(|| deployment.counts.clone(), counts))
+}
+
 pub(super) async fn is_cancelled(pool: &PgPool, deployment: &DeploymentId) -> Result<bool, sqlx::Error> {
     let cancelled = sqlx::query_scalar("SELECT cancelled_at IS NOT NULL FROM deployments WHERE deployment_id = $1");
     Ok(cancelled.bind(deployment.uuid()).fetch_optional(pool).await?.unwrap_or(false))

@@ -52,7 +52,7 @@ pub struct Plan {
     pub is_user_app: bool,
     /// This plan rolls another one back, so the running jobs may be unhealthy.
     pub is_rollback: bool,
-    /// The number of jobs per type when the deployment was created.
+    /// The number of jobs per type when the deployment was created, or as the autoscaler has raised it since.
     pub counts: Processes,
     /// The process types of the new release. Removed types are only stopped; added types are not started.
     pub types: BTreeSet<String>,
@@ -273,7 +273,7 @@ fn stepwise(plan: &Plan, observed: &ObservedState, first: Release, batch: i64) -
 /// The job counts of one process type during a rollout.
 #[derive(Clone, Copy)]
 struct Progress {
-    /// The count when the deployment was created.
+    /// The count of both releases together.
     total: i64,
     /// The desired count of the new release.
     goal: i64,
@@ -291,7 +291,9 @@ fn next_count(first: Release, batch: i64, progress: Progress) -> Option<(Release
     if goal == 0 || new == goal {
         return fewer();
     }
-    let more = Some((Release::New, (new + batch).min(goal)));
+    // The jobs that the autoscaler has added replace no old ones, so they all start at once.
+    let missing = total - old - new;
+    let more = Some((Release::New, (new + batch.max(missing)).min(goal)));
     match first {
         Release::New if old > total - new => Some((Release::Old, total - new)),
         Release::Old if old > 0 && old + new >= total => fewer(),

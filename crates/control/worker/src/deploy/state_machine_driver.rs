@@ -224,7 +224,12 @@ impl Driver {
         }
         self.lease.ensure_valid().await?;
         match effect {
-            Effect::Observe => self.observe().await.map(Event::Observed),
+            Effect::Observe => {
+                if self.plan.is_user_app {
+                    self.plan.counts = self.sql(|| queries::present_counts(&self.pool, &self.deployment)).await?;
+                }
+                self.observe().await.map(Event::Observed)
+            }
             Effect::Scale(change) => self.scale(change).await,
             Effect::Switch => {
                 let app = self.deployment.app.to_string();

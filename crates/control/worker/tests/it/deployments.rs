@@ -188,3 +188,27 @@ async fn a_timeout_rolls_back_and_names_the_pending_jobs() {
                     a printer job is pending: no host has the tag disk=ssd";
     assert_eq!(error, expected);
 }
+
+#[tokio::test]
+async fn a_deployment_starts_the_jobs_that_the_autoscaler_adds_meanwhile() {
+    let cluster = Cluster::start().await;
+    let scheduler = Scheduler::start(&cluster);
+    let _worker = cluster.worker().await;
+    let (app, _) = cluster.running("shop", "one-by-one", &[("web", 2)]).await;
+    scheduler.hold();
+    let deployment = cluster.deploy(&app, &cluster.release(&app, &["web"]).await).await;
+    crate::cluster::wait_until("the first step is asked for", async || cluster.requests(&deployment).await.pop()).await;
+
+    cluster.controller().set_autoscale("shop", "web", "max=9 queue=10".parse().ok()).await.unwrap();
+    cluster.controller().report_queue("shop", "web", 60).await.unwrap();
+    crate::cluster::wait_until("the deployment aims at six jobs", async || {
+        let stored: serde_json::Value = cluster.get(&format!("/deployments/{}", deployment.id)).await;
+        (stored["processes"]["web"] == 6).then_some(())
+    })
+    .await;
+    scheduler.allow(1000);
+
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
+    let steps = ["new web=1", "new web=4", "new web=5", "old web=1", "new web=6", "old web=0"];
+    assert_eq!(cluster.requests(&deployment).await, steps);
+}

@@ -5,11 +5,11 @@ use std::io;
 
 use flynn_controller_client::ClientError;
 use flynn_dockerfile::SyntaxError;
+use flynn_next_release::{CONTAINER, STACK};
 use flynn_types::controller::Release;
 
 use crate::build::source_scan::{DOCKERFILE, DockerSource, SourceScan};
-use crate::build::stack_images::{CONTAINER, STACK_VAR};
-use crate::deploy::next_release::STACK;
+use crate::build::stack_images::STACK_VAR;
 
 /// This environment variable selects buildpacks.
 const BUILDPACK: &str = "BUILDPACK_URL";

@@ -5,6 +5,7 @@ use std::io::{self, Seek as _};
 use flynn_controller_client::ClientError;
 use flynn_dockerfile::{Image, builder_layer};
 use flynn_http::path_segment;
+use flynn_next_release::BUILDER;
 use flynn_oci::{AUTH_CONFIG, InvalidReference, Logins, Reference};
 use flynn_tasks::blocking;
 use flynn_types::id::{AppId, ArtifactId};
@@ -18,7 +19,6 @@ use tokio_util::io::ReaderStream;
 use crate::build::choose_builder::DockerfileError;
 use crate::build::run_job::BuildContext;
 use crate::config::Config;
-use crate::deploy::next_release::BUILDER;
 
 fn request_error(operation: &'static str) -> impl FnOnce(ClientError) -> DockerfileError {
     move |source| DockerfileError::Images { operation, source }

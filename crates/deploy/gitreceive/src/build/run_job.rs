@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use flynn_next_release::BUILDER;
 use flynn_types::build::BUILD_URL;
 use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::metadata;
@@ -9,7 +10,6 @@ use flynn_types::resource::{Resource, ResourceType, Resources};
 
 use crate::build::job_callback_api::BuildJobApi;
 use crate::config::Config;
-use crate::deploy::next_release::BUILDER;
 use crate::deploy_request::DeployRequest;
 use crate::error::ReceiveError;
 use crate::one_off_job;

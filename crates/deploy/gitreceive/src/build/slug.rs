@@ -1,5 +1,6 @@
 //! Builds a slug with buildpacks and stores it as an artifact.
 
+use flynn_next_release as next_release;
 use flynn_types::build::{BuildOrder, BuildResult, KEEPS_WORKSPACE, MIN_FILE_TIME};
 use flynn_types::controller::{NewJob, Release, release_meta};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
@@ -10,7 +11,6 @@ use crate::build::run_job::{BuildContext, run};
 use crate::build::stack_images::Stack;
 use crate::build::stack_parts;
 use crate::config::Config;
-use crate::deploy::next_release;
 use crate::error::{ReceiveError, controller_error};
 
 /// The slug manifests' directory in the blob store.

@@ -1,14 +1,11 @@
 //! Stacks: the base images in which slugs are built and run.
 
+use flynn_next_release::{CONTAINER, STACK};
 use flynn_types::controller::{Release, release_meta};
 use flynn_types::id::ArtifactId;
 
-use crate::deploy::next_release::STACK;
-
 /// The environment variable that selects an app's stack.
 pub(crate) const STACK_VAR: &str = "FLYNN_STACK";
-/// The value that selects a Dockerfile build instead of a stack.
-pub(crate) const CONTAINER: &str = "container";
 /// Debian 12. It also stands in for the [`LEGACY_STACKS`].
 const FIRST_STACK: &str = "heroku-24";
 /// Newest first, each with the number in the names of its images' variables.

@@ -101,7 +101,7 @@ impl AppJson {
     pub(crate) fn counts(&self, release: &Release, out: &Output) -> Processes {
         let mut counts = Processes::new();
         for (kind, formation) in &self.formation {
-            if !release.processes.contains_key(kind) || kind == super::next_release::RELEASE_PHASE {
+            if !release.processes.contains_key(kind) || kind == flynn_next_release::RELEASE_PHASE {
                 warn(out, &format!("the formation names {kind}, which is not a process type that keeps running"));
                 continue;
             }

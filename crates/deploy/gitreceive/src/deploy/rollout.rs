@@ -9,6 +9,7 @@ use flynn_http::Followed;
 use flynn_types::controller::{
     App, DeploymentPhase, DeploymentProgress, Job, JobState, Processes, Release, ScaleRequest,
 };
+use flynn_types::promotion::PROMOTION;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -54,7 +55,9 @@ pub(crate) async fn wait_for_other_deployments(
     out: &Output,
 ) -> Result<(), DeployError> {
     let mut is_reported = false;
-    while controller.is_deploying(&app.id).await.map_err(controller_error("find the app's deployments"))? {
+    while is_promoting(controller, app).await?
+        || controller.is_deploying(&app.id).await.map_err(controller_error("find the app's deployments"))?
+    {
         if !std::mem::replace(&mut is_reported, true) {
             out.print_line("-----> Waiting for the end of another deployment...");
             out.waits_for("the other deployment");
@@ -62,6 +65,12 @@ pub(crate) async fn wait_for_other_deployments(
         tokio::time::sleep(DEPLOYMENT_INTERVAL).await;
     }
     Ok(())
+}
+
+/// A promotion runs its release command before its deployment exists.
+async fn is_promoting(controller: &Client, app: &App) -> Result<bool, DeployError> {
+    let operations = controller.operations(&app.id).await.map_err(controller_error("find the app's operations"))?;
+    Ok(operations.iter().flatten().any(|operation| operation.kind == PROMOTION && !operation.state.has_ended()))
 }
 
 /// Returns a release's formation, or `None` if it was never scaled.

@@ -1,9 +1,8 @@
 //! Generates the secrets without which a framework does not start, such as Rails' `SECRET_KEY_BASE`.
 
+use flynn_next_release::STACK;
 use flynn_types::controller::Release;
 use rand::distr::{Alphanumeric, SampleString as _};
-
-use crate::deploy::next_release::STACK;
 
 /// Laravel takes a key of exactly this length.
 const SECRET_LEN: usize = 32;

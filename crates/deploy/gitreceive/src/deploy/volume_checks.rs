@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use flynn_controller_client::Client;
+use flynn_next_release::{RELEASE_PHASE, setting};
 use flynn_tasks::blocking;
 use flynn_types::build::BuildKind;
 use flynn_types::controller::{App, Release, VolumeMount, app_meta};
 
-use crate::app_settings::setting;
 use crate::build::source_tar::SourceTar;
-use crate::deploy::next_release::RELEASE_PHASE;
 use crate::deploy_request::DeployRequest;
 
 /// The place of the code in a slug. A Dockerfile may put the code anywhere.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use flynn_next_release::{Changes, FOLDER_DIGEST};
 use flynn_project_types::Entry;
 use flynn_project_types::receiver::Remote;
 use flynn_types::controller::{App, release_meta};
@@ -12,7 +13,6 @@ use flynn_types::source::{BuildAssignment, SourceKind};
 use super::host_keys::HostKeys;
 use super::unchanged_folder;
 use crate::config::Config;
-use crate::deploy::next_release::{Changes, FOLDER_DIGEST};
 use crate::deploy_request::DeployRequest;
 use crate::git::export_commit::{self, GitLocation, RemoteAccess, SourceError};
 use crate::progress_output::Output;

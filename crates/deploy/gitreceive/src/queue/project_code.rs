@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::path::Path;
 
+use flynn_next_release::{self as next_release, Changes};
 use flynn_project_types::receiver::{Code, CodeOrder, IMAGE_SETTINGS, ImageSettings};
 use flynn_tasks::blocking;
 use flynn_types::controller::App;
@@ -17,7 +18,6 @@ use crate::build::run_job::BuildContext;
 use crate::build::source_scan::{DOCKERFILE, ScanError, SourceScan};
 use crate::build::{choose_builder, dockerfile, slug, source_tar};
 use crate::config::Config;
-use crate::deploy::next_release::{self, Changes};
 use crate::deploy::secrets;
 use crate::deploy_request::DeployRequest;
 use crate::error::{ReceiveError, controller_error};

@@ -1,12 +1,12 @@
 //! Lets a webhook skip an app whose `build.folder` has not changed, so that the apps of one repository restart separately.
 
 use flynn_controller_client::Client;
+use flynn_next_release::{FOLDER_DIGEST, HEALTH_PATH, setting};
 use flynn_types::controller::{App, release_meta};
 use sha2::{Digest as _, Sha256};
 
-use crate::app_settings::{BuildSettings, HEALTH_PATH, setting};
+use crate::app_settings::BuildSettings;
 use crate::build::source_tar::normalize;
-use crate::deploy::next_release::FOLDER_DIGEST;
 use crate::deploy::rollout;
 use crate::deploy_request::DeployRequest;
 use crate::git::export_commit::GitLocation;

@@ -10,6 +10,7 @@ use tracing::info;
 
 use crate::backend::Upload;
 use crate::backend::health::{Backend, InFlight};
+use crate::demand::CountedRequest;
 use crate::http::host_and_request_id::host;
 use crate::http::tunnel::Traffic;
 use crate::metrics::RouteMetrics;
@@ -21,6 +22,8 @@ pub(crate) struct RequestRecord {
     /// 499 until there is a response: an earlier drop means that the client disconnected.
     pub(crate) status: StatusCode,
     pub(crate) in_flight: Option<InFlight>,
+    /// Set if the request keeps its app awake, or counts for its autoscaling.
+    pub(crate) counted: Option<CountedRequest>,
     upload: Option<Rc<Upload>>,
     received: u64,
     pub(crate) sent: u64,
@@ -58,11 +61,16 @@ impl RequestRecord {
             metrics: metrics.clone(),
             status: StatusCode::from_u16(499).expect("499 is a status"),
             in_flight: None,
+            counted: None,
             upload,
             received: 0,
             sent: 0,
             log_entry,
         }
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.start.elapsed()
     }
 
     /// Adds the bytes that a tunnel carried.

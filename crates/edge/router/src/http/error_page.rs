@@ -19,6 +19,12 @@ pub(crate) enum Reason {
     NoRoute,
     /// No backend exists or is reachable, or the response was late or invalid.
     Unavailable,
+    /// The app sleeps, and the request is one that does not wake it.
+    Asleep,
+    /// The request has waited in vain for a job of its sleeping app.
+    NotAwake,
+    /// The queue of a waking app is full.
+    TooManyHeld,
     /// The route's operator wants no requests to reach its backends.
     Maintenance,
     /// The client disconnected, or its body could not be read.
@@ -48,7 +54,9 @@ impl Reason {
     pub(crate) fn status(self) -> StatusCode {
         match self {
             Self::NoRoute => StatusCode::NOT_FOUND,
-            Self::Unavailable | Self::Maintenance | Self::Unhealthy => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unavailable | Self::NotAwake | Self::TooManyHeld | Self::Maintenance | Self::Unhealthy => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
             Self::ClientGone => StatusCode::from_u16(499).expect("499 is a status"),
@@ -58,14 +66,15 @@ impl Reason {
             Self::NoTunnels => StatusCode::METHOD_NOT_ALLOWED,
             Self::Refused(Refusal::HeadTooLarge) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::Refused(_) => StatusCode::BAD_REQUEST,
-            Self::OptionsOfRouter | Self::Healthy => StatusCode::OK,
+            Self::OptionsOfRouter | Self::Healthy | Self::Asleep => StatusCode::OK,
         }
     }
 
     fn text(self) -> &'static str {
         match self {
             Self::NoRoute => "Not Found\n",
-            Self::Unavailable => "Service Unavailable\n",
+            Self::Unavailable | Self::NotAwake | Self::TooManyHeld => "Service Unavailable\n",
+            Self::Asleep => "asleep\n",
             Self::Maintenance => "Down for maintenance\n",
             Self::BodyTooLarge => "Content Too Large\n",
             Self::BodyTooSlow => "Request Timeout\n",
@@ -89,6 +98,8 @@ impl Reason {
         match self {
             Self::NoRoute => Some(("not_found", "no app is routed at this address")),
             Self::Unavailable => Some(("service_unavailable", "the app is not answering right now")),
+            Self::NotAwake => Some(("service_unavailable", "no job of the app has started in time")),
+            Self::TooManyHeld => Some(("service_unavailable", "too many requests are waiting for the app to start")),
             Self::Maintenance => Some(("maintenance", "the app is down for maintenance and will be back soon")),
             Self::BodyTooLarge => Some(("validation_error", "the request's body is larger than the app takes")),
             Self::BodyTooSlow => Some(("validation_error", "the request's body came too slowly")),
@@ -103,8 +114,13 @@ impl Reason {
             Self::Refused(Refusal::NoHost) => Some(("validation_error", "the request has no Host header")),
             Self::Refused(Refusal::HeadTooLarge) => Some(("validation_error", "the request's headers are too large")),
             Self::Refused(Refusal::Malformed(what)) => Some(("validation_error", what)),
-            Self::ClientGone | Self::OptionsOfRouter | Self::Healthy | Self::Unhealthy => None,
+            Self::ClientGone | Self::OptionsOfRouter | Self::Healthy | Self::Unhealthy | Self::Asleep => None,
         }
+    }
+
+    /// Whether the app should have answered, but does not.
+    fn is_unavailable(self) -> bool {
+        matches!(self, Self::Unavailable | Self::NotAwake | Self::TooManyHeld)
     }
 
     /// Whether the connection closes after this response.
@@ -150,12 +166,12 @@ pub(crate) fn page(
     let format = format(accept);
     let (kind, body) = match (reason.code_and_message(), format, unavailable) {
         (Some((code, message)), Format::Json, _) => {
-            let retry = matches!(reason, Reason::Unavailable | Reason::Maintenance | Reason::TooManyRequests);
+            let retry = reason.is_unavailable() || matches!(reason, Reason::Maintenance | Reason::TooManyRequests);
             let id = request_id.to_str().unwrap_or_default();
             let json = serde_json::json!({"code": code, "message": message, "retry": retry, "request_id": id});
             ("application/json", Bytes::from(json.to_string()))
         }
-        (_, _, Some(page)) if reason == Reason::Unavailable => ("text/html; charset=utf-8", page.clone()),
+        (_, _, Some(page)) if reason.is_unavailable() => ("text/html; charset=utf-8", page.clone()),
         (Some((_, message)), Format::Html, _) => {
             ("text/html; charset=utf-8", html(reason.status(), message, request_id.to_str().unwrap_or_default()).into())
         }

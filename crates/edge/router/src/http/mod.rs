@@ -7,6 +7,7 @@ mod connection;
 mod connection_context;
 mod error_page;
 mod handler;
+mod hold;
 mod host_and_request_id;
 pub(crate) mod https_redirect;
 pub(crate) mod platform_api;

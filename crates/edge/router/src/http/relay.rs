@@ -62,6 +62,7 @@ pub(super) async fn relay(
     let log_entry =
         log_entry.map(|log_entry| Box::new(AccessLogEntry { request_id: request_id.clone(), ..*log_entry }));
     let mut record = RequestRecord::new(&route.metrics, Some(Rc::clone(&upload)), log_entry);
+    record.counted = route.service.meter.get().and_then(|meter| meter.count(&head));
     let accept = head.headers.get(ACCEPT).cloned();
     let attempts = RetryLoop { worker: &context.worker, route, upload: &upload, pinned, upgrade };
     let result = if upload.is_too_large() {

@@ -20,6 +20,7 @@ use crate::backend::{
 };
 use crate::http::access_log::RequestRecord;
 use crate::http::error_page::Reason;
+use crate::http::hold;
 use crate::http::retry::{self, Attempt, BackendVerdict, FailureKind};
 use crate::validated_route::{BackendProtocol, HttpRoute};
 use crate::watchdog::Activity;
@@ -74,13 +75,21 @@ impl RetryLoop<'_> {
     ) -> Result<(Response<BackendBody>, SocketAddr), Reason> {
         let mut tried: Vec<u64> = Vec::new();
         let mut retries = 0;
+        let mut was_sent = false;
         let mut only_fresh = !self.route.keep_alive || self.upgrade;
         if !self.route.keep_alive && !self.upgrade && self.route.protocol == BackendProtocol::Http1 {
             head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         let stale_check = if head.method.is_safe() { StaleCheck::Cached } else { StaleCheck::Syscall };
         loop {
-            let in_flight = self.choose(&tried)?;
+            let Some(in_flight) = self.choose(&tried) else {
+                let (shared, service) = (&self.worker.shared, &self.route.service);
+                // The drain of the last backend must not wait for this request.
+                record.in_flight.take_if(|_| !was_sent);
+                Box::pin(hold::wait_for_backend(shared, service, record, !tried.is_empty(), was_sent)).await?;
+                tried.clear();
+                continue;
+            };
             let backend = Arc::clone(&in_flight.0);
             let mut pooled = if only_fresh {
                 None
@@ -137,6 +146,8 @@ impl RetryLoop<'_> {
             }
             // A multiplexed connection stays in use when one of its streams fails.
             only_fresh |= self.route.protocol == BackendProtocol::Http1;
+            // A kept connection also breaks when its job has ended in the meantime.
+            was_sent |= !reused;
             retries += 1;
             self.worker.shared.metrics.requests_resent.inc();
         }
@@ -167,12 +178,12 @@ impl RetryLoop<'_> {
     }
 
     /// The next backend to try.
-    fn choose(&self, tried: &[u64]) -> Result<InFlight, Reason> {
+    fn choose(&self, tried: &[u64]) -> Option<InFlight> {
         // An upgrade may try every backend.
         if !self.upgrade && tried.len() >= self.worker.shared.settings.limits.attempts {
-            return Err(Reason::Unavailable);
+            return None;
         }
-        self.route.service.choose(self.route.leader, self.pinned, tried).ok_or(Reason::Unavailable)
+        self.route.service.choose(self.route.leader, self.pinned, tried)
     }
 
     async fn connect(

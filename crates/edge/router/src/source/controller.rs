@@ -161,7 +161,7 @@ impl Follower {
             }
         }
         // An older controller has no policies, which must not open the routes that have one.
-        if let Some(policies) = client.route_policies("").await? {
+        if let Some(policies) = client.served_policies("").await? {
             self.set_policies(policies.into()).await?;
         }
         if let Some(cache_writer) = &mut self.cache_writer {
@@ -196,7 +196,7 @@ impl Follower {
 
     /// A changed policy announces itself as an event of its route.
     async fn refresh_policy(&mut self, client: &Client, route: &str) -> Result<(), SessionEnd> {
-        let Some(found) = client.route_policies(route).await? else { return Ok(()) };
+        let Some(found) = client.served_policies(route).await? else { return Ok(()) };
         if found.get(route) == self.policies.get(route) {
             return Ok(());
         }

@@ -14,7 +14,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use flynn_acme::View;
-use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::router::Route;
+use flynn_types::scaling::ServedPolicy;
 use tokio::sync::{mpsc, watch};
 
 /// Capacity of the change queue. Sources wait while it is full.
@@ -30,7 +31,7 @@ pub type RoutedServices = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 pub type Domains = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
 /// By the id of the route. Most routes have none.
-pub type Policies = Arc<BTreeMap<String, RoutePolicy>>;
+pub type Policies = Arc<BTreeMap<String, ServedPolicy>>;
 
 /// An update from a source.
 #[derive(Clone, Debug)]

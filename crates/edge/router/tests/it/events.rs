@@ -13,10 +13,10 @@ use crate::rig::{Rig, members, route, settings};
 const ALL: &str = "set,remove,backend-up,backend-down,backend-drained";
 
 /// A subscriber to the events of these kinds.
-struct Subscriber(Client);
+pub(crate) struct Subscriber(Client);
 
 impl Subscriber {
-    async fn new(rig: &Rig, kinds: &str) -> Self {
+    pub(crate) async fn new(rig: &Rig, kinds: &str) -> Self {
         let mut client = Client::connect(rig.serving.api_address().expect("there is an API")).await;
         client.send(format!("GET /events?types={kinds} HTTP/1.1\r\nHost: router\r\n\r\n")).await;
         let head = client.head().await;
@@ -35,7 +35,7 @@ impl Subscriber {
         (subscriber, opening)
     }
 
-    async fn next_item(&mut self) -> Item {
+    pub(crate) async fn next_item(&mut self) -> Item {
         loop {
             let line = self.0.line().await.expect("the stream goes on");
             if let Some(data) = line.strip_prefix("data: ") {
@@ -56,7 +56,7 @@ impl Subscriber {
     }
 }
 
-fn draining(domain: &str, service: &str) -> Route {
+pub(crate) fn draining(domain: &str, service: &str) -> Route {
     Route { drain_backends: true, ..route(domain, service) }
 }
 

@@ -6,11 +6,12 @@ use crate::backend::Backend;
 use crate::client::Client;
 use crate::rig::{Rig, eventually, members, route, within};
 
-const UPGRADE: &str = "GET / HTTP/1.1\r\nHost: example.com\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
+pub(crate) const UPGRADE: &str =
+    "GET / HTTP/1.1\r\nHost: example.com\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
 const SWITCHING: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
 
 /// A backend that upgrades, then echoes in upper case until the client closes.
-async fn uppercase_echo() -> Backend {
+pub(crate) async fn uppercase_echo() -> Backend {
     Backend::scripted(async |mut backend| {
         loop {
             let head = backend.head_of_request().await;

@@ -108,8 +108,12 @@ fn sample_jobs(host: &Host, mut before: KnownJobs, started_at: DateTime<Utc>, ti
         let Some((key, counted_nanos)) = known else { continue };
 
         let cpu_micros = cpu_nanos.saturating_sub(counted_nanos) / 1000;
-        let values =
-            [(column::CPU_MICROS, cpu_micros), (column::JOB_MEMORY, memory), (column::JOB_MEMORY_LIMIT, limit)];
+        let values = [
+            (column::CPU_MICROS, cpu_micros),
+            (column::JOB_MEMORY, memory),
+            (column::JOB_MEMORY_LIMIT, limit),
+            (column::JOB_SAMPLES, 1),
+        ];
         host.history().record(time, &key, &Sample::of(values));
         jobs.insert(id, (key, cpu_nanos));
     }

@@ -7,7 +7,7 @@ use flynn_core::{ApiState, formations};
 use flynn_store as store;
 use flynn_store::event::{Filter, StoredEvent};
 use flynn_store::{AppUuid, ReleaseUuid, Result};
-use flynn_types::controller::{EventType, ExpandedFormation, ScaleRequest};
+use flynn_types::controller::{App, EventType, ExpandedFormation, ScaleRequest};
 
 use crate::api::watch::{self, Watchable};
 
@@ -21,7 +21,7 @@ impl Watchable for Formations {
     type Object = ExpandedFormation;
 
     fn filter() -> Filter {
-        Filter::of_kinds(&[EventType::ScaleRequest])
+        Filter::of_kinds(&[EventType::ScaleRequest, EventType::App])
     }
 
     async fn initial(api: &ApiState, since: chrono::DateTime<chrono::Utc>) -> Result<VecDeque<Self::Object>> {
@@ -32,6 +32,10 @@ impl Watchable for Formations {
 
     /// Returns the current formation, so that duplicate or late events are harmless.
     async fn changed(api: &ApiState, event: &StoredEvent) -> Result<Option<Self::Object>> {
+        if event.kind == EventType::App.as_str() {
+            return with_new_settings(api, event).await;
+        }
+
         let Some(request) = event.data::<ScaleRequest>() else { return Ok(None) };
         let mut sql = api.sql().await?;
         let app_id = AppUuid::parse(&request.app_id)?;
@@ -39,5 +43,19 @@ impl Watchable for Formations {
         let found = store::formation::find(&mut sql, app_id, release_id).await?;
         let Some(found) = found else { return Ok(None) };
         Ok(formations::expand(&mut sql, vec![found]).await?.pop())
+    }
+}
+
+/// A change of an app that concerns schedulers also touches the app's formation.
+async fn with_new_settings(api: &ApiState, event: &StoredEvent) -> Result<Option<ExpandedFormation>> {
+    let Some(app) = event.data::<App>() else { return Ok(None) };
+    let Ok(release_id) = ReleaseUuid::parse(&app.release_id) else { return Ok(None) };
+
+    let mut sql = api.sql().await?;
+    match store::formation::find(&mut sql, AppUuid::parse(&app.id)?, release_id).await? {
+        Some(found) if found.formation.updated_at >= app.updated_at => {
+            Ok(formations::expand(&mut sql, vec![found]).await?.pop())
+        }
+        _ => Ok(None),
     }
 }

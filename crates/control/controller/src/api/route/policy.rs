@@ -13,6 +13,7 @@ use flynn_store::Result;
 use flynn_store::route_policy::Policies;
 use flynn_types::access::Action;
 use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::scaling::ServedPolicy;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -43,9 +44,9 @@ pub(super) fn endpoints() -> Endpoints {
 async fn list_all(
     State(api): State<ApiState>,
     Query(parameters): Query<BTreeMap<String, String>>,
-) -> Result<Json<Policies>> {
+) -> Result<Json<BTreeMap<String, ServedPolicy>>> {
     let route = parameters.get("route").filter(|id| !id.is_empty()).map(|id| store::parse_uuid(id)).transpose()?;
-    Ok(Json(store::route_policy::list(&mut *api.sql().await?, None, route).await?))
+    Ok(Json(store::route_policy::served(&mut *api.sql().await?, route).await?))
 }
 
 async fn list(State(api): State<ApiState>, Authorized(app): Authorized) -> Result<Json<Policies>> {

@@ -233,7 +233,10 @@ impl Cluster {
                 self.start(scheduler, term, &host, HostJob { report, service }, &volumes);
                 let _ = job;
             }
-            Request::Deregister { job } => self.respond_to(scheduler, Response::Deregistered { job, done: true }),
+            Request::Deregister { job } => {
+                self.deregistered.insert(job);
+                self.respond_to(scheduler, Response::Deregistered { job, done: true });
+            }
             Request::Terminate { host, job, stray } => self.terminate(scheduler, term, &host, job, stray),
             Request::LookUp { host, job } => {
                 let state = &self.hosts[&host];

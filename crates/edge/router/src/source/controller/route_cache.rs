@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_durable::AtomicFile;
-use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::router::Route;
+use flynn_types::scaling::ServedPolicy;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::watch;
@@ -49,7 +50,7 @@ struct Document {
     #[serde(default)]
     routes: Vec<Box<RawValue>>,
     #[serde(default)]
-    policies: BTreeMap<String, RoutePolicy>,
+    policies: BTreeMap<String, ServedPolicy>,
 }
 
 #[derive(Serialize)]
@@ -57,7 +58,7 @@ struct DocumentRef<'a> {
     version: u32,
     routes: Vec<&'a Route>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    policies: &'a BTreeMap<String, RoutePolicy>,
+    policies: &'a BTreeMap<String, ServedPolicy>,
 }
 
 #[derive(Clone, PartialEq)]

@@ -5,28 +5,42 @@ use std::collections::BTreeMap;
 use flynn_types::build::{BuildKind, BuildResult};
 use flynn_types::controller::{App, ProcessPort, ProcessType, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
+use flynn_types::promotion::PROMOTED_FROM;
 use flynn_types::resource::{APP_TEMP_DISK, ResourceType};
 
-use crate::app_settings::{HEALTH_PATH, setting};
-use crate::build::stack_images::CONTAINER;
-
 /// The process type that serves requests. The first push starts one job of it.
-pub(crate) const WEB: &str = "web";
+pub const WEB: &str = "web";
 /// The process type that holds the resource limits of builds. It has no jobs.
-pub(crate) const BUILDER: &str = "slugbuilder";
+pub const BUILDER: &str = "slugbuilder";
 /// The process type that holds the resource limits of scheduled jobs.
-pub(crate) const CRON: &str = "cron";
+pub const CRON: &str = "cron";
 /// The process type that runs once before a release is deployed.
-pub(crate) const RELEASE_PHASE: &str = "release";
+pub const RELEASE_PHASE: &str = "release";
 /// The release metadata key that names the stack.
-pub(crate) const STACK: &str = "slugrunner.stack";
+pub const STACK: &str = "slugrunner.stack";
 /// The release metadata keys that record where fetched code came from, and which job fetched it.
-pub(crate) const CLONE_URL: &str = "clone_url";
-pub(crate) const BRANCH: &str = "branch";
-pub(crate) const REVISION: &str = "rev";
-pub(crate) const JOB: &str = "taffy_job";
+pub const CLONE_URL: &str = "clone_url";
+pub const BRANCH: &str = "branch";
+pub const REVISION: &str = "rev";
+pub const JOB: &str = "taffy_job";
 /// The release metadata key with a digest of the fetched `build.folder`.
-pub(crate) const FOLDER_DIGEST: &str = "git.folder-digest";
+pub const FOLDER_DIGEST: &str = "git.folder-digest";
+/// The stack of a release whose code is a container image.
+pub const CONTAINER: &str = "container";
+/// The key in an app's metadata with the path of its health check.
+pub const HEALTH_PATH: &str = "health.path";
+/// The release metadata keys that describe the code, and so end with it.
+pub(crate) const KEYS_OF_CODE: [&str; 9] = [
+    release_meta::DOCKER,
+    release_meta::COMMIT,
+    release_meta::SOURCE,
+    CLONE_URL,
+    BRANCH,
+    REVISION,
+    JOB,
+    FOLDER_DIGEST,
+    PROMOTED_FROM,
+];
 const HEALTH_HOST: &str = "health.host";
 /// The default port of web processes.
 const WEB_PORT: u16 = 8080;
@@ -40,7 +54,7 @@ pub struct Changes {
 
 impl Changes {
     /// Returns the metadata for code from git, omitting empty values.
-    pub(crate) fn for_git(meta: &[(&str, &str)]) -> Self {
+    pub fn for_git(meta: &[(&str, &str)]) -> Self {
         let meta = [(release_meta::GIT, "true")].iter().chain(meta).filter(|(_, value)| !value.is_empty());
         let meta = meta.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         Self { meta, ..Self::default() }
@@ -53,15 +67,20 @@ impl Changes {
     }
 }
 
+/// Returns a setting in an app's metadata, unless it is missing or empty.
+pub fn setting<'a>(app: &'a App, key: &str) -> Option<&'a str> {
+    app.meta.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
 /// The environment of the next release.
-pub(crate) fn env(previous: Option<&Release>, changes: &Changes) -> BTreeMap<String, String> {
+pub fn env(previous: Option<&Release>, changes: &Changes) -> BTreeMap<String, String> {
     let mut env = previous.map(|release| release.env.clone()).unwrap_or_default();
     env.extend(changes.env.clone());
     env
 }
 
 /// Returns the release for a build's `artifact_ids`. Process types keep their other settings.
-pub(crate) fn next(
+pub fn next(
     app: &App,
     previous: Option<&Release>,
     changes: &Changes,
@@ -86,17 +105,7 @@ pub(crate) fn next(
         processes.entry(CRON.to_owned()).or_insert_with(|| limits.clone());
     }
     let mut meta = previous.map(|release| release.meta.clone()).unwrap_or_default();
-    // These describe the previous code.
-    for key in [
-        release_meta::DOCKER,
-        release_meta::COMMIT,
-        release_meta::SOURCE,
-        CLONE_URL,
-        BRANCH,
-        REVISION,
-        JOB,
-        FOLDER_DIGEST,
-    ] {
+    for key in KEYS_OF_CODE {
         meta.remove(key);
     }
     meta.extend(changes.meta.clone());
@@ -131,7 +140,7 @@ fn set_health_path(process: &mut ProcessType, path: Option<&str>) {
 }
 
 /// Makes the check of `health.path` ask for the app's domain, because frameworks refuse requests for an address.
-pub(crate) fn set_health_host(release: &mut Release, domain: &str) {
+pub fn set_health_host(release: &mut Release, domain: &str) {
     let check = release.processes.get_mut(WEB).and_then(|web| web.ports.first_mut()?.service.as_mut()?.check.as_mut());
     let Some(check) = check.filter(|_| release.meta.contains_key(HEALTH_PATH)) else { return };
 
@@ -153,7 +162,7 @@ fn args(build: BuildKind, kind: &str, command: &str) -> Vec<String> {
 }
 
 /// Whether jobs of this type get requests.
-pub(crate) fn is_web(kind: &str) -> bool {
+pub fn is_web(kind: &str) -> bool {
     kind == WEB || kind.ends_with("-web")
 }
 

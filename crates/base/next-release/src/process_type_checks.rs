@@ -5,7 +5,7 @@
 
 use flynn_types::controller::{Processes, Release};
 
-use crate::deploy::next_release::{BUILDER, CRON, RELEASE_PHASE, is_web};
+use crate::built::{BUILDER, CRON, RELEASE_PHASE, is_web};
 
 /// By Heroku's convention, these types are for `flynn run`.
 const ONE_OFF_TYPES: [&str; 2] = ["console", "rake"];
@@ -25,7 +25,7 @@ pub struct WebTypeRemoved {
 ///
 /// # Errors
 /// Fails if one of them is a web type.
-pub(crate) fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<String>, WebTypeRemoved> {
+pub fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<String>, WebTypeRemoved> {
     let removed = counts.iter().filter(|(kind, count)| **count > 0 && !next.processes.contains_key(*kind));
     let (web_types, others): (Vec<_>, Vec<_>) = removed.partition(|(kind, _)| is_web(kind));
     if let Some((kind, count)) = web_types.first() {
@@ -38,7 +38,7 @@ pub(crate) fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<St
 }
 
 /// Returns a hint for each process type that should keep running and has no job. `counts` is the release's formation.
-pub(crate) fn idle_hints(counts: &Processes, release: &Release, is_scheduled: impl Fn(&str) -> bool) -> Vec<String> {
+pub fn idle_hints(counts: &Processes, release: &Release, is_scheduled: impl Fn(&str) -> bool) -> Vec<String> {
     let mut kinds = Vec::new();
     for (kind, process) in &release.processes {
         let holds_only_limits = kind == BUILDER || (kind == CRON && process.args.is_empty());

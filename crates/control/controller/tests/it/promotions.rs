@@ -1,0 +1,47 @@
+//! Who may promote, and what the target gets.
+
+use flynn_test_controller::{Company, MARKER};
+use flynn_types::controller::{App, Release};
+use serde_json::json;
+
+/// Adds the app `staging` to the team of `shop`, and returns its release.
+async fn with_staging() -> (Company, Release) {
+    let company = Company::new().await;
+    let staging: App = company.controller.post("/apps?team=web", &json!({ "name": "staging" })).await.json();
+    let release = company.controller.release(&staging, &["web", "worker"]).await;
+    company.controller.post("/apps/staging/deploy", &json!({ "id": release.id })).await.says(200, "");
+    company.execute("DELETE FROM builds").await;
+    (company, release)
+}
+
+#[tokio::test]
+async fn a_developer_promotes_the_build_and_the_target_keeps_its_variables() {
+    let (company, staged) = with_staging().await;
+    let developer = company.member("developer", "web", "developer").await;
+    developer.get("/apps/shop/promotion?from=staging").await.says(200, "staging has variables that shop lacks: A.");
+    let outdated = json!({ "from": "staging", "release": company.release.id });
+    developer.post("/apps/shop/promotion", outdated).await.says(409, "another release in the meantime");
+
+    developer.post("/apps/shop/promotion", json!({ "from": "staging", "release": staged.id })).await.says(200, "");
+
+    company.controller.wait_for_text("/apps/shop/release", &staged.artifact_ids[0]).await;
+    let release: Release = company.controller.get("/apps/shop/release").await.json();
+    assert_eq!((&*release.env["SECRET"], release.env.get("A")), (MARKER, None));
+    assert_eq!(release.processes["web"].args, ["run", "web"]);
+}
+
+#[tokio::test]
+async fn a_build_enters_or_leaves_a_protected_app_only_with_its_admin_and_never_reaches_a_stranger() {
+    let (company, _) = with_staging().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let rival = company.member("rival", "rival", "admin").await;
+    company.protect_shop().await;
+
+    developer.post("/apps/shop/promotion", json!({ "from": "staging" })).await.says(403, "admin");
+    developer.post("/apps/staging/promotion", json!({ "from": "shop" })).await.says(403, "admin");
+    assert_eq!(rival.get("/apps/other/promotion?from=shop").await.status, 404);
+    assert_eq!(rival.post("/apps/other/promotion", json!({ "from": "shop" })).await.status, 404);
+
+    let admin = company.member("admin", "web", "admin").await;
+    admin.post("/apps/shop/promotion", json!({ "from": "staging" })).await.says(200, "Promote");
+}
