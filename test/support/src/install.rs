@@ -1,4 +1,4 @@
-//! Installs pinned Python and npm packages, and other files that tests share, into the user's cache.
+//! Installs pinned packages, and other files that tests share, into the user's cache.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -31,10 +31,47 @@ fn pip(name: &str, requirements: &str) -> PathBuf {
 
 /// The directory of Azurite, for Node.js; later versions need a Node.js that Debian 12 does not have.
 pub fn azurite() -> PathBuf {
-    ensure_installed("azurite-3.35.0", |dir| {
+    npm("azurite-3.35.0", "azurite@3.35.0")
+}
+
+/// The directory of PostgreSQL's usual client library, for Node.js.
+pub fn node_postgres() -> PathBuf {
+    npm("node-postgres-8.16.3", "pg@8.16.3")
+}
+
+/// The file with the payloads that GitHub publishes for all its webhooks.
+pub fn github_payloads() -> PathBuf {
+    let dir = npm("github-payloads-7.6.1", "@octokit/webhooks-examples@7.6.1");
+    dir.join("node_modules/@octokit/webhooks-examples/api.github.com/index.json")
+}
+
+/// The directory with the payloads that GitLab publishes with its own client library.
+pub fn gitlab_payloads() -> PathBuf {
+    let module = "gitlab.com/gitlab-org/api/client-go@v0.128.0";
+    let dir = ensure_installed("gitlab-payloads-0.128.0", |dir| {
+        let mut go = Command::new("go");
+        go.args(["mod", "download", "-modcacherw", module]).env("GOMODCACHE", dir).current_dir(dir);
+        go
+    });
+    dir.join(module).join("testdata/webhooks")
+}
+
+/// The program of Gitea, from conda-forge.
+pub fn gitea() -> PathBuf {
+    let installer = pip("py-rattler-0.30.0", "py-rattler==0.30.0");
+    let dir = ensure_installed("gitea-1.25.5", |dir| {
+        let mut python = Command::new("python3");
+        python.args(["-c", include_str!("install_conda.py"), "gitea ==1.25.5"]).arg(dir).env("PYTHONPATH", installer);
+        python
+    });
+    dir.join("bin/gitea")
+}
+
+fn npm(name: &str, package: &str) -> PathBuf {
+    ensure_installed(name, |dir| {
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--ignore-scripts", "--loglevel=error", "--prefix"]);
-        npm.arg(dir).arg("azurite@3.35.0");
+        npm.arg(dir).arg(package);
         npm
     })
 }

@@ -36,6 +36,7 @@ mod open;
 mod operation;
 mod people;
 mod port_forward;
+mod preview;
 mod project;
 mod promote;
 mod provider;
@@ -140,6 +141,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("deploy", deploy),
     command!("promote", promote),
     command!("repository", repository),
+    command!("preview", preview),
     command!("plan", apply::PLAN_HELP, apply::plan, Order::Anywhere, true),
     command!("apply", apply),
     command!("project", project),

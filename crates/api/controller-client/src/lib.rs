@@ -31,6 +31,7 @@ mod monitoring;
 mod network;
 mod operations;
 mod pending_changes;
+mod previews;
 mod promotions;
 mod routes;
 mod running_jobs;

@@ -81,7 +81,7 @@ pub(crate) fn all(reader: &mut Reader<'_>) {
 fn shows_a_secret(app: &AppSpec, secrets: &[String]) -> bool {
     let processes = app.processes.values().filter(|_| !app.like_docker || !app.has_source());
     let commands: Vec<_> = processes.map(|process| (&process.command, &process.entrypoint)).collect();
-    let visible = serde_json::json!((commands, &app.schedules)).to_string();
+    let visible = serde_json::json!((commands, &app.schedules, &app.previews)).to_string();
     secrets.iter().any(|secret| visible.contains(secret))
 }
 
@@ -135,6 +135,10 @@ fn check_app(description: &Description, name: &str, app: &AppSpec) -> Result<(),
         "it runs once, so it cannot have an address"
     );
 
+    if let Some(previews) = &app.previews {
+        previews.check()?;
+        require!(!app.has_source(), "only an app whose code comes from its own repository can have previews");
+    }
     if let Some(sleep) = &app.sleep {
         sleep.check()?;
     }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use flynn_types::preview::PreviewSettings;
 use flynn_types::scaling::{Autoscale, Sleep};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,6 +91,8 @@ pub struct AppSpec {
     pub schedules: BTreeSet<ScheduleSpec>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sleep: Option<Sleep>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previews: Option<PreviewSettings>,
     /// By their paths in the container.
     pub files: BTreeMap<String, FileSpec>,
     /// Empty folders in memory.

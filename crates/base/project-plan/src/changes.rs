@@ -8,7 +8,7 @@ use flynn_types::resource::Resources;
 use serde::{Deserialize, Serialize};
 
 use crate::goal::Goal;
-use crate::settings::{CODE, ROUTE, Setting, Settings, VARIABLE, VOLUME};
+use crate::settings::{CODE, PREVIEWS, ROUTE, Setting, Settings, VARIABLE, VOLUME};
 use crate::state::{Cluster, LiveApp, attachment_name};
 use crate::target::{Target, mounts};
 
@@ -58,7 +58,8 @@ pub fn compare(goal: &Goal, last: &Goal, cluster: &Cluster, pull: bool) -> Chang
 impl Changes {
     /// Whether something becomes reachable from the internet.
     pub fn publishes(&self) -> bool {
-        self.changes.iter().any(|change| change.setting.starts_with(ROUTE) && change.kind != ChangeKind::Remove)
+        let mut added = self.changes.iter().filter(|change| change.kind != ChangeKind::Remove);
+        added.any(|change| change.setting.starts_with(ROUTE) || change.setting == PREVIEWS)
     }
 
     /// Whether an app loses a volume, and may go on writing to a folder that each restart loses.

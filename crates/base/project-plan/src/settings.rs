@@ -11,6 +11,7 @@ use crate::process::{NO_PORT, fill_limits};
 use crate::state::{Address, AppState};
 
 pub(crate) const CODE: &str = "code";
+pub(crate) const PREVIEWS: &str = "previews";
 pub(crate) const ROUTE: &str = "route ";
 pub(crate) const VOLUME: &str = "volume ";
 pub(crate) const VARIABLE: &str = "variable ";
@@ -63,6 +64,10 @@ impl Settings {
         }
         for (kind, rule) in &state.scaling.autoscale {
             settings.show(format!("autoscaling of {kind}"), rule);
+        }
+        if let Some(previews) = &state.previews {
+            settings.show(PREVIEWS, format!("at most {}, with {} data", previews.max, previews.data));
+            settings.hide(PREVIEWS, previews);
         }
         settings.show("start timeout", format!("{} s", state.deploy_timeout));
         settings.show("strategy", &state.strategy);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_project_file::ScheduleSpec;
 use flynn_types::controller::{DEFAULT_DEPLOY_TIMEOUT, Processes, Release, Strategy, VolumeMount};
+use flynn_types::preview::PreviewSettings;
 use flynn_types::scaling::ScalingSettings;
 
 #[derive(Clone, Debug, Default)]
@@ -48,6 +49,7 @@ pub struct AppState {
     pub deploy_timeout: i32,
     pub strategy: String,
     pub scaling: ScalingSettings,
+    pub previews: Option<PreviewSettings>,
 }
 
 /// A domain sorts before its paths, which is the order in which routes can be added.

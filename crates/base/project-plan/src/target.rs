@@ -50,6 +50,9 @@ impl Target<'_> {
         self.set_processes(&mut state, app, last, live);
         self.set_volumes(&mut state);
         set_scaling(&mut state.scaling, app, last);
+        if app.previews.is_some() || last.previews.is_some() {
+            state.previews.clone_from(&app.previews);
+        }
 
         let routes = self.routes(app, live, &state);
         state.routes.extend(routes);

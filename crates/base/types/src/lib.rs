@@ -42,6 +42,7 @@ pub mod notification;
 pub mod operation;
 pub mod overview;
 pub mod parts;
+pub mod preview;
 pub mod project;
 pub mod promotion;
 pub mod report;

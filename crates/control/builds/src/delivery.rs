@@ -1,4 +1,4 @@
-//! Turns the request of a webhook into a queued build.
+//! Turns the request of a webhook into a queued build, or into a request for a preview.
 //!
 //! GitHub does not repeat a request that has failed. A request that arrives while the database is down, as in a failover,
 //! therefore waits in this process until the database is back.
@@ -13,15 +13,18 @@ use axum::response::{IntoResponse as _, Response};
 use flynn_core::ApiState;
 use flynn_core::audit::{self, Recording};
 use flynn_store as store;
+use flynn_store::access::OwnedApp;
 use flynn_store::repository::Connection;
-use flynn_store::{Result, invalid};
+use flynn_store::{Change, Result, invalid};
 use flynn_types::error::ApiError;
+use flynn_types::preview::PreviewSettings;
 use flynn_types::source::{RepositorySettings, Source, SourceKind};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tracing::warn;
 use uuid::Uuid;
 
+use crate::pull_request::{self, PullRequest};
 use crate::queue;
 use crate::webhook::{self, Delivery};
 
@@ -125,11 +128,21 @@ async fn deliver(api: &ApiState, request: &WebhookRequest) -> Result<&'static st
     audit::concerns_app(&owned, false);
 
     let RepositorySettings { url, branch, .. } = connection.settings;
-    let delivery = webhook::read(&request.head.headers, &request.body, connection.signing_key.expose(), &branch)?;
+    let event = webhook::authenticate(&request.head.headers, &request.body, connection.signing_key.expose())?;
+    let push = event.push()?;
 
     let mut change = api.change().await?;
-    let outcome = match delivery {
-        Delivery::Ignored(reason) => reason,
+    let mut for_previews = None;
+    if let Some(pull_request) = pull_request::read(&event)? {
+        for_previews = Some(request_preview(&mut change, &owned, &branch, pull_request).await?);
+    } else if let Some(push) = &push
+        && store::preview::follow_branch(change.sql(), owned.id, &push.branch, push.is_deletion).await?
+    {
+        for_previews = Some("The branch's preview follows this push.");
+    }
+
+    let outcome = match Delivery::of(push, &branch) {
+        Delivery::Ignored(reason) => for_previews.unwrap_or(reason),
         Delivery::Push { .. } if owned.is_protected && !connection.is_from_admin => {
             "Nothing was deployed: the app is protected, so an admin has to connect the repository again."
         }
@@ -144,5 +157,36 @@ async fn deliver(api: &ApiState, request: &WebhookRequest) -> Result<&'static st
     store::repository::record_delivery(change.sql(), connection.id, outcome).await?;
     change.commit().await?;
     api.wakeups.builds.wake();
+    api.wakeups.previews.wake();
     Ok(outcome)
+}
+
+async fn request_preview(
+    change: &mut Change,
+    parent: &OwnedApp,
+    branch: &str,
+    pull: PullRequest,
+) -> Result<&'static str> {
+    if PreviewSettings::of(&parent.app.meta).is_none() {
+        return Ok("The app has no previews: `flynn preview on` turns them on.");
+    }
+    if !pull.is_closed && !pull.has_new_code {
+        return Ok("The pull request has no new code.");
+    }
+
+    // A request that has got another base loses its preview.
+    let is_closed = pull.is_closed || pull.base != branch;
+    let name = format!("pr-{}", pull.request.number.unwrap_or_default());
+    let is_new =
+        store::preview::put(change.sql(), parent.id, &name, &pull.request, is_closed, Some(pull.updated_at)).await?;
+    if pull.base != branch {
+        return Ok("The pull request is for another branch.");
+    }
+    if !is_new {
+        return Ok("This event is repeated, or a later one has come first.");
+    }
+
+    audit::describe(format!("{} the preview {name}", if is_closed { "Close" } else { "Ask for" }));
+    audit::with(|draft| (draft.is_due, draft.entry.actor) = (true, pull.request.author));
+    Ok(if is_closed { "The preview is being deleted." } else { "A preview was requested." })
 }

@@ -11,10 +11,11 @@
 mod api;
 mod delivery;
 pub mod deploy_key;
+mod pull_request;
 mod queue;
 pub mod source;
 pub mod webhook;
 
 pub use api::endpoints;
 pub use delivery::read_payload;
-pub use queue::tasks;
+pub use queue::{enqueue, tasks};

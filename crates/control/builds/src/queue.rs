@@ -17,7 +17,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Queues a build, unless an equal one is the last in the queue: that one will fetch the newest code anyway.
-pub(crate) async fn enqueue(change: &mut Change, app_id: AppUuid, source: &Source, author: &str) -> Result<Build> {
+pub async fn enqueue(change: &mut Change, app_id: AppUuid, source: &Source, author: &str) -> Result<Build> {
     store::app::lock(change.sql(), &app_id.to_string()).await?;
     let mut queued = store::build::of_app(change.sql(), app_id).await?;
     queued.retain(|build| build.state == BuildState::Queued);

@@ -1,12 +1,15 @@
 //! Reads the webhooks of GitHub, GitLab, Gitea and Forgejo. Pure.
 //!
-//! A payload only says that a branch has moved. The build fetches the configured address, so a replayed or reordered request
+//! The payload of a push only says that a branch has moved. The build fetches the configured address, so a replayed or reordered request
 //! cannot bring back old code.
+
+use std::borrow::Cow;
 
 use aws_lc_rs::{constant_time, hmac};
 use axum::http::HeaderMap;
 use flynn_store::{Result, forbidden, invalid};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// Each provider's name, its header for the event, and its header for the proof. Forgejo also sends Gitea's headers, and
 /// both send GitHub's.
@@ -39,36 +42,78 @@ struct Sender {
     login: Option<String>,
 }
 
+/// A request whose signature is right.
+pub(crate) struct Event<'a> {
+    pub(crate) provider: &'static str,
+    pub(crate) name: &'a str,
+    json: Cow<'a, [u8]>,
+}
+
+/// A push to any branch.
+pub(crate) struct Push {
+    /// Empty for a tag.
+    pub(crate) branch: String,
+    pub(crate) is_deletion: bool,
+    author: String,
+}
+
 pub fn read(headers: &HeaderMap, body: &[u8], secret: &str, branch: &str) -> Result<Delivery> {
+    Ok(Delivery::of(authenticate(headers, body, secret)?.push()?, branch))
+}
+
+pub(crate) fn authenticate<'a>(headers: &'a HeaderMap, body: &'a [u8], secret: &str) -> Result<Event<'a>> {
     // GitHub's default is a form, which has the JSON in one field.
     let field =
         url::form_urlencoded::parse(body).find(|(name, _)| name == "payload").filter(|_| !body.starts_with(b"{"));
-    let json = field.as_ref().map_or(body, |(_, json)| json.as_bytes());
+    let json = field.map_or(Cow::Borrowed(body), |(_, json)| json.into_owned().into_bytes().into());
 
     let provider = PROVIDERS.into_iter().find(|(_, event, _)| headers.contains_key(*event));
     let authentic = provider.filter(|(name, _, proof)| {
         let Some(proof) = headers.get(*proof) else { return false };
         // GitHub signs the whole form, and Gitea only the JSON in it.
-        [body, json].iter().any(|signed| is_valid(name, proof.as_bytes(), signed, secret))
+        [body, &json].iter().any(|signed| is_valid(name, proof.as_bytes(), signed, secret))
     });
     let (provider, event, _) =
         authentic.ok_or_else(|| forbidden("the signature is missing or wrong: check the webhook's secret"))?;
-    if headers[event] != "push" && headers[event] != "Push Hook" {
-        return Ok(Delivery::Ignored("The webhook works, but this event is no push."));
+    Ok(Event { provider, name: headers[event].to_str().unwrap_or_default(), json })
+}
+
+impl Event<'_> {
+    pub(crate) fn payload<T: DeserializeOwned>(&self) -> Result<T> {
+        serde_json::from_slice(&self.json).map_err(|err| invalid("", format!("the payload is invalid: {err}")))
     }
 
-    let payload: Payload =
-        serde_json::from_slice(json).map_err(|err| invalid("", format!("the payload is invalid: {err}")))?;
-    if payload.reference.strip_prefix("refs/heads/") != Some(branch) {
-        return Ok(Delivery::Ignored("The push was to another branch."));
-    }
-    if payload.after.bytes().all(|digit| digit == b'0') {
-        return Ok(Delivery::Ignored("The branch was deleted."));
+    /// Returns the name under which a user of the provider appears in builds and in the audit log.
+    pub(crate) fn author(&self, login: &str) -> String {
+        let login: String = login.chars().filter(char::is_ascii_graphic).take(100).collect();
+        format!("{} user {login}", self.provider)
     }
 
-    let name = payload.sender.and_then(|sender| sender.login).or(payload.user_username).unwrap_or_default();
-    let name: String = name.chars().filter(char::is_ascii_graphic).take(100).collect();
-    Ok(Delivery::Push { author: format!("{provider} user {name}") })
+    /// Returns `None` for another kind of event.
+    pub(crate) fn push(&self) -> Result<Option<Push>> {
+        if !["push", "Push Hook"].contains(&self.name) {
+            return Ok(None);
+        }
+
+        let payload: Payload = self.payload()?;
+        let login = payload.sender.and_then(|sender| sender.login).or(payload.user_username).unwrap_or_default();
+        Ok(Some(Push {
+            branch: payload.reference.strip_prefix("refs/heads/").unwrap_or_default().to_owned(),
+            is_deletion: payload.after.bytes().all(|digit| digit == b'0'),
+            author: self.author(&login),
+        }))
+    }
+}
+
+impl Delivery {
+    pub(crate) fn of(push: Option<Push>, branch: &str) -> Self {
+        match push {
+            None => Self::Ignored("The webhook works, but this event is no push."),
+            Some(push) if push.branch != branch => Self::Ignored("The push was to another branch."),
+            Some(push) if push.is_deletion => Self::Ignored("The branch was deleted."),
+            Some(push) => Self::Push { author: push.author },
+        }
+    }
 }
 
 fn is_valid(provider: &str, proof: &[u8], body: &[u8], secret: &str) -> bool {

@@ -28,6 +28,7 @@ fn needing_only_the_database(api: &ApiState) -> Vec<Task> {
     let mut tasks = vec![purge::task(api), operations::task(api)];
     tasks.extend(flynn_builds::tasks(api));
     tasks.extend(flynn_people::tasks(api));
+    tasks.push(flynn_previews::task(api));
     tasks.push(flynn_scaling::task(api));
     tasks
 }

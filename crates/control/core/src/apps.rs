@@ -12,6 +12,7 @@ use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, EventType, InvalidAppName, MAX_DRAIN_TIMEOUT_SECS, Strategy, app_meta, check_app_name,
 };
 use flynn_types::error::{ApiError, ErrorCode};
+use flynn_types::preview::{self, PreviewSettings};
 use flynn_types::scaling::ScalingSettings;
 use flynn_types::team::TeamLimit;
 use tracing::warn;
@@ -278,6 +279,7 @@ pub async fn update(
         app.meta.remove(app_meta::SERVICE_PREFIX);
         app.meta.extend(prefix);
         set_cluster_access(Some(&old), &mut app)?;
+        check_preview_rights(change.sql(), caller, &old, &app).await?;
     }
 
     if let Some(seconds) = changes.deploy_timeout {
@@ -291,6 +293,16 @@ pub async fn update(
     Ok(app)
 }
 
+/// Previews take data and variables out of their parent, so a token that may only deploy must not ask for that.
+pub async fn check_preview_rights(sql: &mut sqlx::PgConnection, caller: &Caller, old: &App, new: &App) -> Result<()> {
+    let settings = PreviewSettings::of(&new.meta);
+    if settings.is_some() && settings != PreviewSettings::of(&old.meta) {
+        caller.require(sql, Action::Run, &old.id).await?;
+        caller.require(sql, Action::Reveal, &old.id).await?;
+    }
+    Ok(())
+}
+
 /// Replaces the settings for sleep and autoscaling. The caller holds the app's lock.
 pub async fn set_scaling(api: &ApiState, change: &mut Change, old: &App, settings: &ScalingSettings) -> Result<App> {
     let mut app = old.clone();
@@ -298,7 +310,11 @@ pub async fn set_scaling(api: &ApiState, change: &mut Change, old: &App, setting
     save(api, change, old, &app).await
 }
 
-async fn save(api: &ApiState, change: &mut Change, old: &App, new: &App) -> Result<App> {
+/// Stores the changed settings of an app. The caller holds the app's lock.
+pub async fn save(api: &ApiState, change: &mut Change, old: &App, new: &App) -> Result<App> {
+    if let Some(json) = new.meta.get(preview::SETTINGS).filter(|json| old.meta.get(preview::SETTINGS) != Some(json)) {
+        PreviewSettings::parse(json).map_err(|reason| invalid("", reason))?;
+    }
     scaling::check_and_announce(api, change, old, new).await?;
     let app = store::app::update(change.sql(), new).await?;
     change.emit(event(&app).op(Op::Update));

@@ -63,6 +63,7 @@ pub fn announce(api: &ApiState) {
     api.wakeups.schedules.wake();
     api.wakeups.instances.wake();
     api.wakeups.projects.wake();
+    api.wakeups.previews.wake();
 }
 
 async fn lock(sql: &mut PgConnection, id: &str) -> Result<Deleted> {

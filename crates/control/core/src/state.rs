@@ -55,6 +55,8 @@ pub struct Wakeups {
     pub operations: Wakeup,
     /// Scaling apps by their load.
     pub autoscaler: Wakeup,
+    /// Creating, building and deleting previews.
+    pub previews: Wakeup,
     /// Publishing the members of projects.
     pub projects: Wakeup,
     /// Applying the pushes to the branches that projects follow.

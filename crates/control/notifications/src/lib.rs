@@ -29,3 +29,4 @@ pub use api::endpoints;
 pub use delivery::{has_mail_server, send_mail};
 pub use notifier::tasks;
 pub use problems::cluster_report;
+pub use webhook::team_egress;

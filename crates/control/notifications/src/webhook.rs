@@ -77,6 +77,12 @@ fn sign(secret: &str, content: &str) -> String {
     format!("v1,{}", BASE64_STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), content.as_bytes())))
 }
 
+/// Returns the rules for other requests of the controller to an address that a team has chosen.
+pub async fn team_egress(api: &ApiState) -> Result<Egress, String> {
+    let reading = async { crate::queries::settings(&mut *api.sql().await?).await };
+    egress(api, &reading.await.map_err(|err| err.to_string())?).await
+}
+
 async fn egress(api: &ApiState, settings: &NotificationSettings) -> Result<Egress, String> {
     let hosts = hosts::all_if_any(api).await.map_err(|err| err.to_string())?;
     let hosts: Vec<_> = hosts.iter().filter_map(|host| Some(host.addr.parse::<SocketAddr>().ok()?.ip())).collect();

@@ -7,6 +7,7 @@ use flynn_project_plan::{Address, AppState, Cluster, LiveApp, LiveDatabase, atta
 use flynn_store::attachment::Link;
 use flynn_store::{self as store, Result};
 use flynn_types::controller::{App, Processes, Schedule};
+use flynn_types::preview::PreviewSettings;
 use flynn_types::project::NAMED_VOLUMES;
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::scaling::ScalingSettings;
@@ -60,6 +61,7 @@ async fn app(sql: &mut PgConnection, Member { owned, short_names }: &Member) -> 
         deploy_timeout: app.deploy_timeout,
         strategy: app.strategy.clone(),
         scaling: ScalingSettings::of(&app.meta),
+        previews: PreviewSettings::of(&app.meta),
     };
     Ok(live)
 }

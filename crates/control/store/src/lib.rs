@@ -59,6 +59,7 @@ pub mod managed_certificate;
 mod migrate;
 pub mod pending_change;
 mod pool;
+pub mod preview;
 pub mod project;
 pub mod rate_limit;
 pub mod reencrypt;

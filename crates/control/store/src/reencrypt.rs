@@ -19,7 +19,7 @@ const TABLES: [Table; 21] = [
     Table("backup_copies", ("id", "uuid"), &["place"]),
     Table("deleted_objects", ("id", "uuid"), &["data"]),
     Table("database_authority", ("id", "uuid"), &["key"]),
-    Table("repositories", ("id", "uuid"), &["private_key", "signing_key"]),
+    Table("repositories", ("id", "uuid"), &["private_key", "signing_key", "account_key"]),
     Table("notification_channels", ("id", "uuid"), &["secret_target", "signing_key"]),
     Table("notification_settings", ("id", "uuid"), &["settings"]),
     Table("users", ("id", "uuid"), &["totp_key"]),

@@ -29,6 +29,11 @@ pub struct Connection {
     pub signing_key: Secret,
     pub last_delivery_at: Option<GoTime>,
     pub last_delivery: String,
+    /// The repository's web address, at which previews show their states. Empty without a token.
+    pub status_url: String,
+    pub status_token: Secret,
+    /// An admin has decided that previews may get the app's data as it is.
+    pub allows_unmasked: bool,
 }
 
 fn connection(row: &PgRow) -> sqlx::Result<Connection> {
@@ -41,6 +46,9 @@ fn connection(row: &PgRow) -> sqlx::Result<Connection> {
         signing_key: decrypt_text(row, "signing_key")?.into(),
         last_delivery_at: row.time("last_delivery_at")?,
         last_delivery: row.try_get("last_delivery")?,
+        status_url: row.or_default("status_url")?,
+        status_token: decrypt_text(row, "account_key")?.into(),
+        allows_unmasked: row.or_default("allows_unmasked")?,
     })
 }
 
@@ -80,5 +88,17 @@ pub async fn delete(sql: &mut PgConnection, app_id: AppUuid) -> Result<()> {
 pub async fn record_delivery(sql: &mut PgConnection, id: Uuid, outcome: &str) -> Result<()> {
     let update = sqlx::query("UPDATE repositories SET last_delivery_at = now(), last_delivery = $2 WHERE id = $1");
     update.bind(id).bind(outcome).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn set_status_token(sql: &mut PgConnection, app_id: AppUuid, url: &str, token: &str) -> Result<()> {
+    let update = sqlx::query("UPDATE repositories SET status_url = $2, account_key = $3 WHERE app_id = $1");
+    update.bind(app_id).bind(url).bind(encrypt_text(token)).execute(sql).await?;
+    Ok(())
+}
+
+pub async fn allow_unmasked(sql: &mut PgConnection, app_id: AppUuid, is_allowed: bool) -> Result<()> {
+    let update = sqlx::query("UPDATE repositories SET allows_unmasked = $2 WHERE app_id = $1");
+    update.bind(app_id).bind(is_allowed).execute(sql).await?;
     Ok(())
 }

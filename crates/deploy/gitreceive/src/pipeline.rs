@@ -10,6 +10,7 @@ use flynn_types::controller::{App, NewJob, ProcessType, Processes, Release, rele
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
 use flynn_types::init::FAIL_IF_STOPPED;
+use flynn_types::preview;
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::source::{Build, BuildState, Source, SourceKind};
 use tokio::time::Instant;
@@ -92,9 +93,15 @@ async fn build_and_deploy(
         request.complete_source().await?;
     }
 
+    let is_preview = app.meta.contains_key(preview::PARENT);
+    if is_preview {
+        request.changes.env.insert(preview::COMMIT_VARIABLE.to_owned(), request.revision.clone());
+    }
+
     let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
     let mut scan = SourceScan::of(&request.source, &settings, is_from_git).await?;
     let app_json = AppJson::parse(scan.app_json.take(), out);
+    let app_json = if is_preview { app_json.map(AppJson::for_preview) } else { app_json };
     let is_first = is_first_push(controller, app, previous.as_ref()).await?;
     let setup = app_json.as_ref().filter(|_| is_first);
     if let Some(setup) = setup {

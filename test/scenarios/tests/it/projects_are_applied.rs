@@ -30,9 +30,13 @@ fn in_cluster(story: impl FnOnce(&Platform, &User<'_>, &str)) {
     story(&platform, &User::at(&platform).unwrap(), link);
 }
 
-#[expect(clippy::print_stderr, reason = "shown when the test fails")]
 fn run(platform: &Platform, user: &User<'_>, step: &str) {
-    let script = checkout::path("test/cases/projects/steps");
+    run_step(platform, user, "test/cases/projects/steps", step);
+}
+
+#[expect(clippy::print_stderr, reason = "shown when the test fails")]
+pub(crate) fn run_step(platform: &Platform, user: &User<'_>, script: &str, step: &str) {
+    let script = checkout::path(script);
     let line = format!("ADDRESS={} '{}' {step}", platform.cluster.host(0).ip(), script.display());
     let started_at = Instant::now();
     let output = user.shell_with_timeout(&platform.cluster.dir(), &line, "10m").unwrap().output().unwrap();

@@ -169,7 +169,9 @@ async fn claim(
 ) -> Result<Json<Option<BuildAssignment>>> {
     let mut change = api.change().await?;
     let Some(mut build) = store::build::claim(change.sql(), options.reserved).await? else { return Ok(Json(None)) };
-    let connection = store::repository::of_app(change.sql(), AppUuid::parse(&build.app)?).await?;
+    let app_id = AppUuid::parse(&build.app)?;
+    let key_owner = store::preview::parent_of_build(change.sql(), app_id, &build.id).await?.unwrap_or(app_id);
+    let connection = store::repository::of_app(change.sql(), key_owner).await?;
     change.commit().await?;
 
     let connection = connection.filter(|connection| connection.settings.url == build.source.location);

@@ -85,6 +85,7 @@ pub fn endpoints() -> Endpoints {
         .merge(flynn_monitoring::endpoints())
         .merge(flynn_notifications::endpoints())
         .merge(flynn_people::endpoints())
+        .merge(flynn_previews::endpoints())
         .merge(flynn_projects::endpoints())
         .merge(flynn_promotions::endpoints())
         .merge(flynn_scaling::endpoints())

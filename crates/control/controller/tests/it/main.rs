@@ -14,6 +14,7 @@ mod inventory;
 mod jobs;
 mod names;
 mod openapi;
+mod previews;
 mod projects;
 mod promotions;
 mod releases;

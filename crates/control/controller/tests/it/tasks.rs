@@ -33,6 +33,7 @@ async fn the_status_has_the_last_result_of_each_task() {
         json!(["deletions", null]),
         json!(["expiry", null]),
         json!(["operations", null]),
+        json!(["previews", null]),
     ];
     assert_eq!(results, expected);
 

@@ -16,6 +16,7 @@ use flynn_types::notification::{NewChannel, NotificationSettings};
 use flynn_types::operation::MoveTarget;
 use flynn_types::overview::EnvFile;
 use flynn_types::parts::NewDownload;
+use flynn_types::preview::{NewPreview, PreviewApproval, PreviewSettings, StatusToken};
 use flynn_types::promotion::NewPromotion;
 use flynn_types::router::{Route, RoutePolicy};
 use flynn_types::scaling::{Autoscale, QueueLength, Sleep};
@@ -153,6 +154,13 @@ macro_rules! bodies {
 bodies! {
     Sleep: [Rule::Required("after")], [("after", SHORT), ("ignore", NAMES)];
     Autoscale: [], [("min", U32), ("max", U32), ("requests", U32), ("cpu", U32), ("queue", U32)];
+    PreviewSettings: [], [
+        ("max", U16), ("days", U16), ("sleep", SHORT), ("data", LONG), ("mask", LONG), ("data_for_forks", BOOL),
+        ("inherit", NAMES), ("schedules", BOOL), ("domain", SHORT),
+    ];
+    NewPreview: [Rule::Required("branch")], [("branch", SHORT)];
+    PreviewApproval: [Rule::Required("commit")], [("commit", SHORT)];
+    StatusToken: [], [("token", NAME), ("url", URL)];
     QueueLength: [], [("length", U32)];
     NewPromotion: [Rule::Required("from")], [("from", NAME), ("release", NAME)];
     App: [Rule::OneOf("strategy", &STRATEGIES)], [

@@ -125,6 +125,24 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
         ("put", "/apps/{app}/repository", "/apps/shop/repository".into(), json!({ "url": "https://example.com/a" })),
         ("post", "/apps/{app}/resources/{id}/move", format!("/apps/shop/resources/{release}/move"), json!({})),
         ("post", "/apps/{app}/resources/{id}/restore", format!("/apps/shop/resources/{release}/restore"), json!({})),
+        ("put", "/apps/{app}/sleep", "/apps/shop/sleep".into(), json!({ "after": "1h" })),
+        ("put", "/apps/{app}/autoscale/{process}", "/apps/shop/autoscale/web".into(), json!({ "max": 2, "queue": 9 })),
+        (
+            "put",
+            "/apps/{app}/autoscale/{process}/queue",
+            "/apps/shop/autoscale/web/queue".into(),
+            json!({ "length": 1 }),
+        ),
+        ("post", "/apps/{app}/promotion", "/apps/shop/promotion".into(), json!({ "from": "shop" })),
+        ("put", "/apps/{app}/preview-settings", "/apps/shop/preview-settings".into(), json!({})),
+        ("put", "/apps/{app}/preview-token", "/apps/shop/preview-token".into(), json!({})),
+        ("post", "/apps/{app}/previews", "/apps/shop/previews".into(), json!({ "branch": "a" })),
+        (
+            "put",
+            "/apps/{app}/previews/{preview}/approval",
+            "/apps/shop/previews/a/approval".into(),
+            json!({ "commit": "a" }),
+        ),
         ("post", "/env-files", "/env-files".into(), json!({})),
         (
             "post",
@@ -335,7 +353,8 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 42] = [
+const BODILESS: [&str; 43] = [
+    "/apps/{app}/preview-seed",
     "/acme/records/{domain}/dns",
     "/backup-keys",
     "/cluster/join-command",

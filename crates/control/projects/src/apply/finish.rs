@@ -12,8 +12,8 @@ use flynn_store::{self as store, Change, HasUuid as _, Result};
 use flynn_types::controller::{App, EventType, Schedule};
 use flynn_types::id::AppId;
 use flynn_types::network::TCP_ROUTE_PORTS;
+use flynn_types::preview::PreviewSettings;
 use flynn_types::router::{Route, RouteKind};
-use flynn_types::scaling::ScalingSettings;
 
 use super::step::Step;
 use crate::{live, table};
@@ -52,8 +52,13 @@ impl Step<'_> {
             }
             targets.push((app, target));
         }
-        for (app, target) in targets.iter().filter(|(app, target)| ScalingSettings::of(&app.meta) != target.scaling) {
-            apps::set_scaling(self.api, &mut change, app, &target.scaling).await?;
+        for (old, target) in &targets {
+            let mut app = old.clone();
+            target.scaling.write(&mut app.meta);
+            PreviewSettings::write(target.previews.as_ref(), &mut app.meta);
+            if app.meta != old.meta {
+                apps::save(self.api, &mut change, old, &app).await?;
+            }
         }
         self.set_routes(&mut change, &targets).await?;
 

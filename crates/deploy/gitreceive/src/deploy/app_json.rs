@@ -69,6 +69,11 @@ impl AppJson {
             .ok()
     }
 
+    /// A pull request does not decide which databases, jobs and schedules its preview gets.
+    pub(crate) fn for_preview(self) -> Self {
+        Self { env: self.env, scripts: self.scripts, ..Self::default() }
+    }
+
     /// Attaches the add-ons that the app lacks. Returns the variables that `existing` lacks, for the build and the release.
     pub(crate) async fn set_up(
         &self,

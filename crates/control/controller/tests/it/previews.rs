@@ -1,0 +1,167 @@
+//! Previews from the payloads that GitHub and GitLab publish, up to their builds.
+
+use aws_lc_rs::hmac;
+use axum::http::Method;
+use flynn_test_controller::{Company, MARKER, Response};
+use flynn_test_support::install;
+use flynn_types::preview::{PreviewState, Previews};
+use flynn_types::source::{BuildAssignment, Repository};
+use serde_json::{Value, json};
+
+const PREVIEWS: &str = "/apps/shop/previews";
+const SETTINGS: &str = "/apps/shop/preview-settings";
+
+struct Shop {
+    company: Company,
+    repository: Repository,
+}
+
+fn read_json(path: std::path::PathBuf) -> Value {
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Returns GitHub's events for these actions on its pull request 2.
+fn github<const N: usize>(actions: [&str; N]) -> [Value; N] {
+    let events = read_json(install::github_payloads());
+    let event = events.as_array().unwrap().iter().find(|event| event["name"] == "pull_request").unwrap();
+    actions
+        .map(|action| event["examples"].as_array().unwrap().iter().find(|it| it["action"] == action).unwrap().clone())
+}
+
+impl Shop {
+    async fn with_previews(settings: Value) -> Self {
+        let company = Company::new().await;
+        company.execute("DELETE FROM builds").await;
+        let connection = json!({ "url": "git@example.com:web/shop.git", "branch": "master" });
+        let repository = company.controller.put("/apps/shop/repository", &connection).await.json();
+        company.controller.put(SETTINGS, &settings).await.empty();
+        Self { company, repository }
+    }
+
+    async fn deliver(&self, payload: &Value) -> Response {
+        let (body, secret) = (payload.to_string(), &self.repository.webhook_secret);
+        let signature = hex::encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), body.as_bytes()));
+        let signature = format!("sha256={signature}");
+        let headers = match payload.get("object_kind") {
+            Some(_) => [("X-Gitlab-Event", "Merge Request Hook"), ("X-Gitlab-Token", secret)],
+            None => [("X-GitHub-Event", "pull_request"), ("X-Hub-Signature-256", &signature)],
+        };
+        let path = self.repository.webhook_url.trim_start_matches("https://controller.example.com");
+        self.company.controller.raw(Method::POST, path, &headers, &body).await
+    }
+
+    async fn shows(&self, text: &str) {
+        self.company.controller.wait_for_text(PREVIEWS, text).await;
+    }
+
+    async fn claim_build(&self) -> Option<BuildAssignment> {
+        self.company.controller.post("/builds/claim", &Value::Null).await.json()
+    }
+
+    async fn states(&self) -> Vec<PreviewState> {
+        self.company.controller.get(PREVIEWS).await.json::<Previews>().previews.iter().map(|it| it.state).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_pull_request_at_github_is_built_by_its_commit_and_stays_closed_after_a_late_event() {
+    let shop = Shop::with_previews(json!({})).await;
+    let controller = &shop.company.controller;
+    let [opened, labeled, closed, pushed] = github(["opened", "labeled", "closed", "synchronize"]);
+    shop.deliver(&labeled).await.says(200, "no new code");
+
+    shop.deliver(&opened).await.says(200, "A preview was requested");
+    shop.deliver(&opened).await.says(200, "repeated");
+
+    shop.shows("building").await;
+    let BuildAssignment { build, ssh_key, .. } = shop.claim_build().await.unwrap();
+    assert_eq!(build.source.branch, opened["pull_request"]["head"]["sha"]);
+    assert!(ssh_key.contains("PRIVATE KEY"));
+    let release = controller.get("/apps/shop-pr-2/release").await.text();
+    assert!(
+        release.contains("FLYNN_PREVIEW_URL") && !release.contains("SECRET") && !release.contains("OF_TYPE"),
+        "{release}"
+    );
+    controller.get("/apps/shop-pr-2/route-policies").await.says(200, "staff");
+
+    // The deploy key is only for the builds that the controller asks for.
+    controller.post(&format!("/builds/{}/progress", build.id), &json!({ "number": 1, "state": "succeeded" })).await;
+    controller.post("/apps/shop-pr-2/builds", &json!(build.source)).await.says(200, "queued");
+    assert_eq!(shop.claim_build().await.unwrap().ssh_key, "");
+
+    shop.deliver(&closed).await.says(200, "being deleted");
+    shop.deliver(&pushed).await.says(200, "a later one has come first");
+    assert_eq!(shop.states().await, [PreviewState::Deleting]);
+}
+
+#[tokio::test]
+async fn a_merge_request_at_gitlab_waits_for_a_free_place_and_expires() {
+    let shop = Shop::with_previews(json!({ "max": 1 })).await;
+    shop.company.controller.post(PREVIEWS, &json!({ "branch": "cart" })).await.says(200, "cart");
+
+    shop.deliver(&read_json(install::gitlab_payloads().join("merge_request.json"))).await.says(200, "was requested");
+
+    shop.shows("the app has its 1 previews").await;
+    shop.company.controller.delete("/apps/shop-cart").await.says(200, "");
+    shop.shows("shop-pr-1").await;
+
+    shop.company.execute("UPDATE previews SET requested_at = now() - interval '7 days'").await;
+    shop.shows("deleting").await;
+}
+
+#[tokio::test]
+async fn each_commit_from_a_fork_needs_an_approval_and_gets_no_variable() {
+    let shop = Shop::with_previews(json!({ "inherit": ["SECRET"] })).await;
+    let developer = shop.company.member("developer", "web", "developer").await;
+    let viewer = shop.company.member("viewer", "web", "viewer").await;
+    let [mut event] = github(["synchronize"]);
+    event["pull_request"]["head"]["repo"]["id"] = 7.into();
+    let (path, approval) =
+        (format!("{PREVIEWS}/pr-2/approval"), json!({ "commit": event["pull_request"]["head"]["sha"] }));
+
+    shop.deliver(&event).await.says(200, "was requested");
+    shop.shows("needs-approval").await;
+    assert_eq!(viewer.put(&path, approval.clone()).await.status, 403);
+    assert!(shop.claim_build().await.is_none());
+
+    developer.put(&path, approval.clone()).await.empty();
+    shop.shows("building").await;
+    assert!(!developer.get("/apps/shop-pr-2/release").await.text().contains("SECRET"));
+
+    event["pull_request"]["head"]["sha"] = "b".repeat(40).into();
+    shop.deliver(&event).await.says(200, "was requested");
+    developer.put(&path, approval).await.says(409, "the newest commit");
+    shop.shows("needs-approval").await;
+}
+
+#[tokio::test]
+async fn unmasked_data_of_a_protected_app_needs_its_admins_decision() {
+    let shop = Shop::with_previews(json!({})).await;
+    let developer = shop.company.member("developer", "web", "developer").await;
+    let admin = shop.company.member("admin", "web", "admin").await;
+    let (deployer, _) = shop.company.deploy_token(&admin).await;
+    let unmasked = json!({ "data": "unmasked" });
+    assert_eq!(deployer.put(SETTINGS, unmasked.clone()).await.status, 403);
+    developer.put(SETTINGS, unmasked.clone()).await.empty();
+
+    shop.company.protect_shop().await;
+
+    assert_eq!(developer.put(SETTINGS, unmasked.clone()).await.status, 403);
+    developer.post(PREVIEWS, json!({ "branch": "cart" })).await.says(200, "cart");
+    shop.shows(r#""detail":"the app is protected, so an admin has to type"#).await;
+    admin.put(SETTINGS, unmasked).await.empty();
+    assert!(!admin.get(PREVIEWS).await.json::<Previews>().seed.error.contains("protected"));
+}
+
+#[tokio::test]
+async fn a_token_is_never_shown_and_goes_to_no_private_address_that_is_not_allowed() {
+    let shop = Shop::with_previews(json!({})).await;
+    let provider = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let token = json!({ "token": MARKER, "url": format!("http://{}/web/shop", provider.local_addr().unwrap()) });
+    shop.company.controller.put("/apps/shop/preview-token", &token).await.empty();
+
+    shop.deliver(&github(["opened"])[0]).await.says(200, "was requested");
+
+    shop.shows("is private or part of the platform").await;
+    assert!(!shop.company.controller.get(PREVIEWS).await.text().contains(MARKER));
+}

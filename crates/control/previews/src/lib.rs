@@ -1,0 +1,34 @@
+//! Gives pull requests and branches temporary apps.
+//!
+//! ```text
+//! webhook or person ─► row in `previews` ─► task: app ─► operation: databases, variables ─► build ─► status at the provider
+//!                                                                      ▲
+//!                     each night: the parent's databases ─► copies in the seed's app ─► masking command
+//! ```
+//!
+//! Requests only write down what they want. One task on one controller compares those rows with the cluster, takes the next step
+//! for each, and purges what is closed or expired. So a lost event or a dead controller leaves nothing behind for long.
+//!
+//! A preview and a seed are ordinary apps of their parent's team. Having ids of their own, they share no database, link, short name
+//! or build cache with the parent. They count towards the team's quota.
+//!
+//! **Invariant:** a commit from a fork is built only by the id that a person has approved, and gets none of the parent's variables.
+//! **Invariant:** the settings and the masking command come from the parent, never from the pull request.
+//! **Invariant:** no preview copies a seed before its masking command has succeeded, and that command cannot reach the parent's data.
+
+#![forbid(unsafe_code)]
+
+mod api;
+mod child;
+mod lifecycle;
+mod parent;
+mod seeds;
+mod set_up;
+mod status;
+mod table;
+mod task;
+mod variables;
+
+pub use api::endpoints;
+pub use set_up::kind;
+pub use task::task;

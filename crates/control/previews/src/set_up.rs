@@ -1,0 +1,221 @@
+//! The operation that gives a new preview or seed its databases and variables, and that masks a seed.
+//!
+//! It undoes nothing. A failed seed is purged as a whole, and a failed preview goes on from where it was.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use flynn_core::app_data::{AppData, attachments};
+use flynn_core::jobs::{self, JobPlan};
+use flynn_core::operations::{request_error, run_step};
+use flynn_core::{ApiState, releases, resources};
+use flynn_operations::{Attempt, Kind, NewOperation, StepError};
+use flynn_store::{self as store, AppUuid, HasUuid as _, Result, invalid};
+use flynn_types::controller::{App, ProcessType, Release, ResourceAttachment, ResourceReq};
+use flynn_types::engine::ResourceOptions;
+use flynn_types::init::FAIL_IF_STOPPED;
+use flynn_types::operation::OperationState;
+use serde::{Deserialize, Serialize};
+use sqlx::PgConnection;
+use uuid::Uuid;
+
+use crate::parent::{AUTHOR, Parent};
+use crate::variables;
+
+const KIND: &str = "preview-set-up";
+const DATABASES_STEP: &str = "databases";
+const RELEASE_STEP: &str = "release";
+const MASK_STEP: &str = "mask";
+const MASK_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A Redis is never copied, because its queues have real work such as mails to customers.
+const COPIED_PROVIDERS: [&str; 3] = ["postgres", "mysql", "mongodb"];
+
+/// The operation's data.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notes {
+    pub(crate) parent_id: Uuid,
+    pub(crate) is_seed: bool,
+    pub(crate) is_fork: bool,
+    /// The app whose databases are copied: the parent for a seed, and a seed for a preview.
+    pub(crate) data_from: Option<Uuid>,
+    /// The variables that tell a preview about itself.
+    pub(crate) env: BTreeMap<String, String>,
+    pub(crate) mask: String,
+    pub(crate) job_id: Option<String>,
+}
+
+/// Returns the operation's id.
+pub(crate) async fn start(sql: &mut PgConnection, app_id: AppUuid, notes: &Notes) -> Result<Uuid> {
+    let mut steps = vec![(DATABASES_STEP, "Create the databases"), (RELEASE_STEP, "Set the variables")];
+    steps.extend((!notes.mask.is_empty()).then_some((MASK_STEP, "Mask the data")));
+    let new = NewOperation {
+        kind: KIND,
+        app_id: app_id.0,
+        objects: Vec::new(),
+        description: format!("Set up the {}", if notes.is_seed { "seed" } else { "preview" }),
+        author: AUTHOR.to_owned(),
+        steps: steps.into_iter().map(|(name, description)| (name.to_owned(), description.to_owned())).collect(),
+        data: serde_json::json!(notes),
+    };
+    store::parse_uuid(&flynn_operations::start(sql, new).await.map_err(request_error)?.id)
+}
+
+/// Returns `None` while the operation runs, and then its error if it has one.
+pub(crate) async fn outcome(sql: &mut PgConnection, app_id: AppUuid, id: Uuid) -> Result<Option<Result<(), String>>> {
+    let operation = flynn_operations::find(sql, app_id.0, id).await.map_err(request_error)?;
+    Ok(match operation.state {
+        OperationState::Running | OperationState::Undoing => None,
+        OperationState::Succeeded => Some(Ok(())),
+        OperationState::Failed | OperationState::Cancelled => Some(Err(operation.error)),
+    })
+}
+
+pub fn kind(api: &ApiState) -> Arc<dyn Kind> {
+    Arc::new(SetUp(api.clone()))
+}
+
+struct SetUp(ApiState);
+
+#[async_trait]
+impl Kind for SetUp {
+    fn name(&self) -> &'static str {
+        KIND
+    }
+
+    async fn run(&self, attempt: &Attempt) -> Result<(), StepError> {
+        let notes: Notes = attempt.data()?;
+        let work = Box::pin(async {
+            let api = &self.0;
+            let parent = Parent::load(&mut *api.sql().await?, AppUuid(notes.parent_id)).await?;
+            let child = store::access::find(&mut *api.sql().await?, &attempt.app_id.to_string()).await?;
+            let parent = parent.filter(|parent| parent.owned.team == child.team && parent.missing_consent().is_none());
+            let parent = parent.ok_or_else(|| invalid("", "the app no longer has previews"))?;
+
+            let mut step = Step { api, attempt, notes, parent, app: child.app };
+            match attempt.step.as_str() {
+                DATABASES_STEP => step.create_databases().await,
+                RELEASE_STEP => step.create_release().await,
+                _ => step.mask().await,
+            }
+        });
+        run_step(attempt, work).await
+    }
+
+    async fn undo(&self, attempt: &Attempt) -> Result<(), StepError> {
+        if let Some(id) = attempt.data::<Notes>()?.job_id.filter(|_| attempt.step == MASK_STEP) {
+            jobs::stop_command(&self.0, &id).await;
+        }
+        Ok(())
+    }
+}
+
+struct Step<'a> {
+    api: &'a ApiState,
+    attempt: &'a Attempt,
+    notes: Notes,
+    parent: Parent,
+    app: App,
+}
+
+/// Finds the database that plays the same role in another app.
+fn counterpart<'a>(original: &ResourceAttachment, others: &'a [ResourceAttachment]) -> Option<&'a ResourceAttachment> {
+    let mut alike = others.iter().filter(|other| other.provider_name == original.provider_name);
+    let main = alike.clone().find(|other| other.is_main && original.is_main);
+    main.or_else(|| alike.find(|other| other.name == original.name))
+}
+
+impl Step<'_> {
+    async fn databases_of(&self, app_id: Uuid) -> Result<Vec<ResourceAttachment>> {
+        let mut change = self.api.change().await?;
+        let app = store::app::lock(change.sql(), &app_id.to_string()).await?;
+        let attached = attachments::settle(change.sql(), &app).await?;
+        self.attempt.save(change.sql(), &self.notes).await?;
+        change.commit().await?;
+        Ok(attached)
+    }
+
+    async fn create_databases(&self) -> Result<()> {
+        let mut originals = self.databases_of(self.notes.parent_id).await?;
+        originals.retain(|original| !self.notes.is_seed || COPIED_PROVIDERS.contains(&original.provider_name.as_str()));
+        // The first engine of an app gets this variable.
+        originals.sort_by_key(|original| (!original.is_main, !original.resource.env.contains_key("DATABASE_URL")));
+
+        let sources = match self.notes.data_from {
+            Some(app_id) => self.databases_of(app_id).await?,
+            None => Vec::new(),
+        };
+        let existing = self.databases_of(self.attempt.app_id).await?;
+        for original in &originals {
+            let id = match counterpart(original, &existing) {
+                Some(own) => own.resource.id.clone(),
+                None => self.provision(original, counterpart(original, &sources)).await?,
+            };
+            if original.is_main && !original.name.is_empty() {
+                resources::attach(self.api, &self.parent.caller(), &self.app, &original.provider_name, &id, "", true)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the id of the new resource.
+    async fn provision(&self, original: &ResourceAttachment, source: Option<&ResourceAttachment>) -> Result<String> {
+        let options = source
+            .map(|source| ResourceOptions { copy_of: Some(source.resource.id.clone()), ..ResourceOptions::default() });
+        let request =
+            ResourceReq { apps: vec![self.app.id.clone()], config: options.map(|options| serde_json::json!(options)) };
+        let (caller, provider) = (self.parent.caller(), &original.provider_name);
+        let provisioning =
+            flynn_instances::provision(self.api, &caller, provider, request, &original.name, flynn_backups::dump_of);
+        Ok(Box::pin(provisioning).await?.id)
+    }
+
+    /// A preview's first build keeps the limits of this release. A seed also gets the parent's code, for the masking command.
+    async fn create_release(&self) -> Result<()> {
+        let databases = self.databases_of(self.notes.parent_id).await?;
+        let mut change = self.api.change().await?;
+        let app = store::app::lock(change.sql(), &self.app.id).await?;
+        let deployed = store::release::current_of(change.sql(), &self.parent.owned.app).await?.unwrap_or_default();
+        let deployed = AppData::of(change.sql(), &self.parent.owned.app).await?.with_present_passwords(deployed);
+
+        let env = variables::inherited(&self.parent.settings, &deployed.env, &databases, self.notes.is_fork);
+        let mut release = Release { env, ..Release::default() };
+        release.env.extend(self.notes.env.clone());
+        for (kind, process) in deployed.processes {
+            release.processes.insert(kind, ProcessType { resources: process.resources, ..ProcessType::default() });
+        }
+
+        if self.notes.is_seed {
+            // A masking command that somebody stops must not count as a success.
+            release.env.insert(FAIL_IF_STOPPED.to_owned(), "true".to_owned());
+            release.artifact_ids = deployed.artifact_ids;
+            release.meta = deployed.meta;
+        } else {
+            for (_, mount) in store::volume_mount::of_apps(change.sql(), &[self.parent.owned.id]).await? {
+                store::volume_mount::upsert(change.sql(), app.uuid()?, &mount).await?;
+            }
+        }
+
+        releases::renew_stopped_as(&mut change, &app, release, "Set the variables for previews").await?;
+        self.attempt.save(change.sql(), &self.notes).await?;
+        change.commit().await
+    }
+
+    async fn mask(&mut self) -> Result<()> {
+        let words = ["sh", "-ec", &self.notes.mask].map(str::to_owned);
+        let plan = JobPlan::of_command(self.api, &self.app.id, "release", &words).await?;
+        if self.notes.job_id.is_none() {
+            self.notes.job_id = Some(plan.choose_id(self.api).await?);
+            self.attempt.save(&mut *self.api.sql().await?, &self.notes).await?;
+        }
+
+        let id = self.notes.job_id.as_deref().unwrap_or_default();
+        match plan.run_once(self.api, id, MASK_TIMEOUT).await? {
+            Some(problem) => Err(invalid("", format!("the masking command has failed: {problem}"))),
+            None => Ok(()),
+        }
+    }
+}
