@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 
 import { newVisit } from "./chromium.ts";
 import { forEachPage } from "./pages.ts";
+import { PIPELINE } from "./pipeline.ts";
 import { assertSiblingIsPowerless } from "./sibling.ts";
 import { accept } from "./steps.ts";
 import { ADMIN, flynn, PASSWORD, runStory, type Story, waitUntil } from "./story.ts";
@@ -409,4 +410,5 @@ await runStory("[SCREENSHOTS=FOLDER] first-hour LINK", [
   seeTheAppHealthyAgain,
   createAnAppWithTwoDatabases,
   ...TEAMWORK,
+  ...PIPELINE,
 ]);

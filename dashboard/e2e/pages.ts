@@ -31,7 +31,7 @@ export async function forEachPage(visit: Visit, app: string, inspect: (name: str
 
   await open("Apps", "Apps");
   await open("Overview", app);
-  for (const name of ["Metrics", "Logs", "Terminal", "Releases"]) await open(name, name);
+  for (const name of ["Previews", "Metrics", "Logs", "Terminal", "Releases"]) await open(name, name);
   await open("Release", /^v\d+ /);
   await open("Build", "Releases", "Build log");
   await open("Environment", "Settings");

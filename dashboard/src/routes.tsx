@@ -40,6 +40,8 @@ const appRoute = page("apps/:app", "AppLayout", () => import("./app/AppLayout"),
   page("releases", "ReleasesPage", () => import("./releases/ReleasesPage")),
   page("releases/:number", "ReleasePage", () => import("./releases/ReleasePage")),
   page("releases/builds/:build", "BuildPage", () => import("./builds/BuildPage")),
+  // The commit statuses of previews link to this address.
+  page("previews", "PreviewsPage", () => import("./previews/PreviewsPage")),
   page("metrics", "MetricsPage", () => import("./metrics/MetricsPage")),
   page("logs", "LogsPage", () => import("./logs/LogsPage")),
   page("terminal", "TerminalPage", () => import("./terminal/TerminalPage")),

@@ -8,9 +8,10 @@ import { hasStatus } from "../api/error";
 import { whyNot } from "../api/permissions";
 import type { AppSummary } from "../api/types";
 import { AppAddress } from "../apps/AppAddress";
-import { HEALTH } from "../apps/health";
+import { describeHealth } from "../apps/health";
 import { DeployAction } from "../builds/DeployAction";
 import { historyQuery } from "../releases/history";
+import { useScaling } from "../scaling/useScaling";
 import { APP_SETTINGS, APP_TABS, appPath } from "../shell/places";
 import { flynnApp } from "../text/command";
 import { Action } from "../ui/Action";
@@ -78,7 +79,7 @@ function Header({ app }: { app: AppSummary }) {
   const { pathname } = useLocation();
   const page = [...APP_TABS, ...APP_SETTINGS].findLast(({ path }) => pathname.startsWith(appPath(app, path)));
   const routes = useApi("get", "/apps/{app}/routes", ofApp(app));
-  const { tone, label } = HEALTH[app.health];
+  const { tone, label } = describeHealth(app, useScaling(app).data?.asleep);
 
   return (
     <div className="stack">

@@ -7,10 +7,10 @@ import { formatNumber, plural } from "../text/format";
 import { Status } from "../ui/Badge";
 import { Time } from "../ui/Time";
 import { AppAddress } from "./AppAddress";
-import { HEALTH } from "./health";
+import { describeHealth } from "./health";
 
 export const AppRow = memo(function AppRow({ app }: { app: AppSummary }) {
-  const { tone, label } = HEALTH[app.health];
+  const { tone, label } = describeHealth(app);
   const counts = Object.values(app.processes);
   const running = counts.reduce((sum, count) => sum + count.running, 0);
   const desired = counts.reduce((sum, count) => sum + count.desired, 0);

@@ -16,6 +16,7 @@ import { Empty, Loaded } from "../ui/States";
 import { useParameter } from "../ui/useParameter";
 import { VirtualList } from "../ui/VirtualList";
 import { AppRow } from "./AppRow";
+import { describeHealth } from "./health";
 import { Problems } from "./Problems";
 import "./apps.css";
 
@@ -67,7 +68,9 @@ function AppList({ all }: { all: AppSummary[] }) {
   const teams = [...new Set([team, ...apps.map((app) => app.team)])].filter(Boolean).sort();
   const text = search.trim().toLowerCase();
   const matches = apps
-    .filter((app) => (!team || app.team === team) && `${app.name} ${app.url} ${app.health}`.includes(text))
+    .filter(
+      (app) => (!team || app.team === team) && `${app.name} ${app.url} ${describeHealth(app).state}`.includes(text),
+    )
     .sort(byUrgencyAndName);
 
   return (

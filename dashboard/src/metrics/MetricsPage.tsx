@@ -111,13 +111,22 @@ const Charts = memo(function Charts({ metrics, history = [] }: { metrics: AppMet
             series={[{ label: "Used", values: process.cpu_percent, color: "teal", shape: "area" }]}
           />
           {!TEMPORARY_JOBS.has(type) && (
-            <Chart
-              {...axis}
-              title="Restarts"
-              description={`Unexpected exits, ${step}`}
-              unit="count"
-              series={[{ label: "Restarts", values: process.restarts, color: "amber", shape: "bars" }]}
-            />
+            <>
+              <Chart
+                {...axis}
+                title="Jobs"
+                description={`Mean number of jobs, ${step}`}
+                unit="number"
+                series={[{ label: "Jobs", values: metrics.jobs[type] ?? [], color: "teal", shape: "area" }]}
+              />
+              <Chart
+                {...axis}
+                title="Restarts"
+                description={`Unexpected exits, ${step}`}
+                unit="count"
+                series={[{ label: "Restarts", values: process.restarts, color: "amber", shape: "bars" }]}
+              />
+            </>
           )}
         </div>
       ))}

@@ -2,6 +2,7 @@ import { Link } from "react-router";
 
 import { useApp } from "../app/useApp";
 import { RANGES, useAppMetrics } from "../metrics/useMetrics";
+import { ScalingSection } from "../scaling/ScalingSection";
 import { flynnApp } from "../text/command";
 import { CopyBlock } from "../ui/CopyBlock";
 import { Section } from "../ui/Page";
@@ -28,6 +29,7 @@ export function OverviewPage() {
           {hasCode ? (
             <>
               <Processes />
+              {!app.is_system && <ScalingSection />}
               <Jobs />
             </>
           ) : (

@@ -6,6 +6,7 @@ import { api } from "../api/client";
 import { whyNot } from "../api/permissions";
 import type { JobCounts } from "../api/types";
 import { useApp } from "../app/useApp";
+import { useScaling } from "../scaling/useScaling";
 import { flynnApp } from "../text/command";
 import { plural } from "../text/format";
 import { Action } from "../ui/Action";
@@ -31,6 +32,10 @@ function Process({ type, counts }: { type: string; counts: JobCounts }) {
   const [draft, setDraft] = useState<number | null>(null);
   const count = draft ?? counts.desired;
 
+  const scaling = useScaling(app).data;
+  const isAsleep = scaling?.asleep.includes(type);
+  const isAutoscaled = Object.hasOwn(scaling?.settings.autoscale ?? {}, type);
+
   async function scale() {
     await api.PUT("/apps/{app}/scale/{release}", {
       params: { path: { app: app.id, release: app.release } },
@@ -45,7 +50,7 @@ function Process({ type, counts }: { type: string; counts: JobCounts }) {
       <div className="grow">
         <strong>{type}</strong>
         <div className="hint">
-          {counts.running} of {counts.desired} running
+          {isAsleep ? "Asleep until the next request" : `${counts.running} of ${counts.desired} running`}
         </div>
       </div>
       <div className="stepper">
@@ -77,7 +82,14 @@ function Process({ type, counts }: { type: string; counts: JobCounts }) {
         variant={count === counts.desired ? "secondary" : "primary"}
         disabledReason={reason ?? (count === counts.desired ? "Change the number of jobs first." : undefined)}
         title={`Scale ${type} to ${plural(count, "job")}`}
-        description={consequence(type, counts.desired, count)}
+        description={
+          <>
+            {isAsleep && count > 0
+              ? `The app will wake with ${plural(count, `${type} job`)}.`
+              : consequence(type, counts.desired, count)}
+            {isAutoscaled && count > 0 && " The autoscaler takes this number only as a new starting point."}
+          </>
+        }
         submitLabel="Scale"
         isDestructive={count === 0}
         command={() => flynnApp(app, "scale", `${type}=${count}`)}

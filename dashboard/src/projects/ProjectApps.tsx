@@ -2,7 +2,7 @@ import { Link } from "react-router";
 
 import type { ProjectApp } from "../api/types";
 import { AppAddress } from "../apps/AppAddress";
-import { HEALTH } from "../apps/health";
+import { describeHealth } from "../apps/health";
 import { appPath } from "../shell/places";
 import { Status } from "../ui/Badge";
 import { Section } from "../ui/Page";
@@ -40,6 +40,6 @@ export function ProjectApps({ apps }: { apps: ProjectApp[] }) {
 function Health({ app }: { app: ProjectApp }) {
   if (app.runs_once) return <Status>Runs once</Status>;
 
-  const { tone, label } = HEALTH[app.summary.health];
+  const { tone, label } = describeHealth(app.summary);
   return <Status tone={tone}>{label}</Status>;
 }

@@ -11,6 +11,7 @@ import { Empty, Loaded, Skeleton } from "../ui/States";
 import { Facts } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { Differences } from "./Differences";
+import { PromotedFrom } from "./PromotedFrom";
 import { ReleaseStatus } from "./ReleaseStatus";
 import { RollbackAction } from "./RollbackAction";
 
@@ -52,6 +53,7 @@ function ReleaseDetails({ entries, isFetching }: { entries: HistoryEntry[]; isFe
             ID: <code>{entry.release}</code>,
           }}
         />
+        <PromotedFrom entry={entry} />
       </Section>
       <Section title={previous ? `Changes since v${previous.number}` : "Changes"}>
         <Differences from={previous?.release} to={entry.release} />

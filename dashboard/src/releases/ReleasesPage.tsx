@@ -4,6 +4,7 @@ import { Link } from "react-router";
 
 import { useApp } from "../app/useApp";
 import { BUILD_TONES, describeSource, useBuilds } from "../builds/builds";
+import { Operations } from "../overview/Operations";
 import { appPath, buildPath } from "../shell/places";
 import { capitalize } from "../text/format";
 import { Status } from "../ui/Badge";
@@ -12,6 +13,8 @@ import { Empty, Loaded, LoadMore } from "../ui/States";
 import { Detailed, Table } from "../ui/Table";
 import { Time } from "../ui/Time";
 import { historyQuery } from "./history";
+import { PromoteAction } from "./PromoteAction";
+import { PromotedFrom } from "./PromotedFrom";
 import { ReleaseStatus } from "./ReleaseStatus";
 import { RollbackAction } from "./RollbackAction";
 
@@ -22,7 +25,12 @@ export function ReleasesPage() {
 
   return (
     <>
-      <Section title="Releases" description="Each change of code or variables makes a release that you can return to.">
+      <Operations kind="promotion" />
+      <Section
+        title="Releases"
+        description="Each change of code or variables makes a release that you can return to."
+        actions={!app.is_system && <PromoteAction />}
+      >
         <Loaded query={history}>
           {({ pages }) => (
             <Table
@@ -41,6 +49,7 @@ export function ReleasesPage() {
                     <Link className="plain-link" to={appPath(app, `/releases/${entry.number}`)}>
                       <strong className="version">v{entry.number}</strong> {entry.description}
                     </Link>
+                    <PromotedFrom entry={entry} />
                   </Detailed>
                 ),
                 Status: (entry) => <ReleaseStatus entry={entry} />,

@@ -1,6 +1,5 @@
 import { Undo2 } from "lucide-react";
 
-import { useApi } from "../api/client";
 import { whyNot } from "../api/permissions";
 import type { HistoryEntry } from "../api/types";
 import { deploy } from "../app/deploy";
@@ -8,19 +7,15 @@ import { useApp } from "../app/useApp";
 import { flynnApp } from "../text/command";
 import { Action } from "../ui/Action";
 import { Differences } from "./Differences";
+import { useRelease } from "./useRelease";
 
 export function RollbackAction({ entry }: { entry: HistoryEntry }) {
   const app = useApp();
   const version = `v${entry.number}`;
   const isReplaced = entry.status === "replaced";
 
-  // Variables and databases make releases before the first deploy, and those have no code. A release never changes.
-  const release = useApi(
-    "get",
-    "/releases/{id}",
-    { params: { path: { id: entry.release } } },
-    { enabled: isReplaced, staleTime: "static" },
-  );
+  // Variables and databases make releases before the first deploy, and those have no code.
+  const release = useRelease(entry.release, isReplaced);
   if (!isReplaced || !release.data?.artifacts?.length) return null;
 
   return (

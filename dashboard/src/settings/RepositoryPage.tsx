@@ -110,7 +110,7 @@ function Disconnect() {
       label="Disconnect"
       disabledReason={whyNot(app, "deploy")}
       title="Disconnect the repository"
-      description="Pushes no longer deploy the app. The deploy key and the webhook's secret are lost. The app keeps running."
+      description="Pushes no longer deploy the app. The deploy key and the webhook's secret are lost, and all previews are deleted with their data. The app keeps running."
       submitLabel="Disconnect"
       isDestructive
       command={() => flynnApp(app, "repository", "disconnect")}

@@ -29,6 +29,7 @@ export const CLUSTER_TABS = [
 export const APP_TABS = [
   { path: "", label: "Overview" },
   { path: "/releases", label: "Releases" },
+  { path: "/previews", label: "Previews" },
   { path: "/metrics", label: "Metrics" },
   { path: "/logs", label: "Logs" },
   { path: "/terminal", label: "Terminal" },

@@ -37,8 +37,14 @@ export function MissingHosts({ hosts }: { hosts: string[] }) {
   );
 }
 
+interface AdviceProps {
+  text: string;
+  /** For a text that may begin with the name of an app. */
+  keepsCase?: boolean;
+}
+
 /** Shows advice from the API, and sets its commands apart. They stand in backticks, or at the end after "type". */
-export function Advice({ text }: { text: string }) {
-  const marked = capitalize(text).replace(/(type:? )(flynn[^,;`]*)$/i, "$1`$2`");
+export function Advice({ text, keepsCase = false }: AdviceProps) {
+  const marked = (keepsCase ? text : capitalize(text)).replace(/(type:? )(flynn[^,;`]*)$/i, "$1`$2`");
   return marked.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
 }

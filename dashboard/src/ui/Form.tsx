@@ -122,6 +122,18 @@ export function Field({ label, hint, placeholder, rows, ...props }: FieldProps) 
   );
 }
 
+/** A field for a whole number above zero. `count` is its initial value. */
+export function CountField({ count, ...props }: FieldProps & { count?: number | null }) {
+  return (
+    <Field
+      inputMode="numeric"
+      defaultValue={count?.toString()}
+      validate={(text) => (/^([1-9]\d*)?$/.test(text) ? null : "Enter a whole number above zero.")}
+      {...props}
+    />
+  );
+}
+
 export function EmailField(props: Partial<FieldProps>) {
   return <Field name="email" label="E-mail address" type="email" autoComplete="username" {...props} />;
 }
