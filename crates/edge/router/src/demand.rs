@@ -23,8 +23,8 @@ struct State {
     rule: DemandRule,
     /// When the app's sleep was turned off. The jobs are still starting then, so requests go on waiting for a while.
     sleep_ended_at: Option<Instant>,
-    /// A request has waited in vain, and the service has had no job since.
-    has_failed_to_wake: bool,
+    /// A request has found no job, and no job has answered since. Monitors then count, so that they learn the truth.
+    may_be_broken: bool,
     /// Requests that are older than the meter may still be open.
     has_uncounted: bool,
     predecessor_busy_at: Option<Instant>,
@@ -67,7 +67,7 @@ impl Meter {
         let state = State {
             rule: DemandRule::default(),
             sleep_ended_at: None,
-            has_failed_to_wake: false,
+            may_be_broken: false,
             has_uncounted: true,
             predecessor_busy_at: None,
             reading: Reading::default(),
@@ -87,7 +87,7 @@ impl Meter {
     /// Returns `None` for a request that the rule ignores.
     pub(crate) fn count(self: &Arc<Self>, request: &Parts) -> Option<CountedRequest> {
         let mut state = self.state.lock();
-        if state.rule.ignore.iter().any(|entry| matches(entry, request)) {
+        if !state.may_be_broken && state.rule.ignore.iter().any(|entry| matches(entry, request)) {
             return None;
         }
         state.advance().in_flight += 1;
@@ -114,14 +114,6 @@ impl Meter {
         self.state.lock().predecessor_busy_at = Some(Instant::now());
     }
 
-    pub(crate) fn has_failed_to_wake(&self) -> bool {
-        self.state.lock().has_failed_to_wake
-    }
-
-    pub(crate) fn set_failed_to_wake(&self, has_failed: bool) {
-        self.state.lock().has_failed_to_wake = has_failed;
-    }
-
     /// Until the service's backends have been idle once, a WebSocket that is older than the meter may be open.
     pub(crate) fn read(&self, are_backends_busy: impl FnOnce() -> bool) -> Reading {
         let mut state = self.state.lock();
@@ -140,6 +132,12 @@ fn matches(entry: &str, request: &Parts) -> bool {
     }
     let Some(agent) = request.headers.get(USER_AGENT) else { return false };
     agent.as_bytes().windows(entry.len().max(1)).any(|part| part.eq_ignore_ascii_case(entry.as_bytes()))
+}
+
+impl CountedRequest {
+    pub(crate) fn record_answer(&self, has_answer: bool) {
+        self.0.state.lock().may_be_broken = !has_answer;
+    }
 }
 
 impl Drop for CountedRequest {

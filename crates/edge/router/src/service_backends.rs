@@ -77,8 +77,7 @@ impl Service {
         self.members.store(Arc::new(Members { backends, leader }));
         drop(removed);
 
-        if let Some(meter) = self.meter.get().filter(|_| !instances.is_empty()) {
-            meter.set_failed_to_wake(false);
+        if self.meter.get().is_some() {
             self.members_changed.notify_waiters();
         }
     }

@@ -26,14 +26,13 @@ pub(super) async fn wait_for_backend(
     let meter = service.meter.get().filter(|meter| meter.holds_requests(limits.wake));
     let meter = meter.ok_or(Reason::Unavailable)?;
 
+    // A monitor does not wake the app.
+    let counted = record.counted.as_ref().ok_or(if has_tried { Reason::Unavailable } else { Reason::Asleep })?;
+    counted.record_answer(false);
+
     // A request that crashes its job must not wait for the next job, and crash that one too.
     if was_sent {
         return Err(Reason::Unavailable);
-    }
-
-    // A monitor does not wake the app, but it does learn that the app is broken.
-    if record.counted.is_none() {
-        return Err(if has_tried || meter.has_failed_to_wake() { Reason::Unavailable } else { Reason::Asleep });
     }
 
     let waiting = meter.begin_wait(limits.held_requests).ok_or(Reason::TooManyHeld)?;
@@ -49,9 +48,5 @@ pub(super) async fn wait_for_backend(
         tokio::time::sleep(RELEASE_INTERVAL).await;
         service.wait_for_members().await;
     };
-    if tokio::time::timeout(limits.wake.saturating_sub(record.elapsed()), turn).await.is_err() {
-        meter.set_failed_to_wake(service.members().backends.is_empty());
-        return Err(Reason::NotAwake);
-    }
-    Ok(())
+    tokio::time::timeout(limits.wake.saturating_sub(record.elapsed()), turn).await.map_err(|_| Reason::NotAwake)
 }

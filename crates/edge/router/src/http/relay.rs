@@ -81,6 +81,9 @@ pub(super) async fn relay(
             return context.page(reason, accept.as_ref(), &request_id, guard);
         }
     };
+    if let Some(counted) = &record.counted {
+        counted.record_answer(true);
+    }
     upload.disable_min_rate();
     let pinned_to = (route.sticky && pinned != Some(address)).then_some(address);
     *response.version_mut() = Version::HTTP_11;

@@ -92,7 +92,17 @@ async fn a_monitor_does_not_wake_the_app_but_learns_when_it_cannot_wake() {
 
     assert_eq!(rig.client().await.get(HOST, "/healthy-food").await.status, 503);
 
+    // A job that starts and crashes is no recovery.
+    let crashed = ClosedPort::new();
+    rig.members(members("s", &[crashed.address()])).await;
+    rig.members(members("s", &[])).await;
     assert_eq!(monitor.round_trip(by_agent).await.status, 503);
+
+    let job = Backend::named("repaired").await;
+    rig.members(members("s", &[job.address])).await;
+    assert_eq!(rig.client().await.round_trip(by_agent).await.text(), "repaired");
+    rig.members(members("s", &[])).await;
+    assert_eq!(rig.client().await.round_trip(by_agent).await.text(), "asleep\n");
 }
 
 #[tokio::test]
