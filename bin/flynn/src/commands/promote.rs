@@ -6,8 +6,8 @@ use super::operation::{Follower, check_succeeded};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::local::Git;
+use crate::output;
 use crate::usage::Arguments;
-use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn promote [--dry-run] <source> <target>
 
@@ -27,7 +27,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     for app in [source, target] {
         if controller.app(app).await?.is_none() {
-            return Err(deploy::app_not_found(&controller, app).await);
+            return Err(Failure::new(format!(
+                "there is no app {app:?}: `flynn apps` lists those that you have access to"
+            )));
         }
     }
 
@@ -43,7 +45,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 
     let promotion = NewPromotion { from: source.to_owned(), release: Some(plan.release) };
     let operation = controller.promote(target, &promotion).await?;
-    output::message(&format!("Started operation {}. It continues if you leave.", operation.id));
+    output::message(&format!(
+        "Started operation {}. It continues if you leave; `flynn -a {target} operation follow` shows the result.",
+        operation.id
+    ));
     check_succeeded(&Follower::new(&controller, operation, true).wait().await?)?;
     output::print_line(&format!("{target} now has the build of {source}."))
 }

@@ -221,8 +221,18 @@ async fn roll_back(controller: &Client, app: &str, id: Option<&str>, arguments: 
     deploy::deploy(controller, app, &ReleaseId::new(&id), WaitUntil::of(arguments)).await?;
     output::message(&format!("Successfully rolled back to release {id}."));
 
-    let [before, after] =
-        [&current, &id].map(|id| releases.iter().find(|release| release.id == *id)?.meta.get(SCHEDULES_DIGEST));
+    // A process type that the newer code had removed comes back without jobs.
+    let counts = controller.counts(app, &id).await.ok().flatten().unwrap_or_default().processes;
+    let [left, restored] = [&current, &id].map(|id| releases.iter().find(|release| release.id == *id));
+    for (kind, process) in restored.iter().flat_map(|release| &release.processes) {
+        let is_back = left.is_some_and(|release| !release.processes.contains_key(kind));
+        if is_back && kind != "release" && !process.args.is_empty() && counts.get(kind).is_none_or(|count| *count == 0)
+        {
+            output::message(&format!("No `{kind}` job runs: `flynn -a {app} scale {kind}=1` starts one."));
+        }
+    }
+
+    let [before, after] = [left, restored].map(|release| release?.meta.get(SCHEDULES_DIGEST));
     if before != after {
         output::message(
             "Schedules are not rolled back: those of app.json stay as the last push left them. See `flynn cron`.",

@@ -31,9 +31,12 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
     let counts = store::formation::current_counts(sql, target).await?;
     let mut warnings = warnings(source, &code, target, &next);
     if let Some(counts) = &counts {
-        let stops = process_type_checks::check_removed(counts, &next).map_err(|err| invalid("", err.to_string()))?;
+        // A promotion is usually typed in the checkout of the source.
+        let for_target = |text: &str| text.replace("`flynn scale", &format!("`flynn -a {} scale", target.name));
+        let stops = process_type_checks::check_removed(counts, &next)
+            .map_err(|err| invalid("", for_target(&err.to_string())))?;
         let idle = process_type_checks::idle_hints(counts, &next, |kind| previous.processes.contains_key(kind));
-        warnings.extend(stops.iter().chain(&idle).map(|line| format!("{}.", line.trim_start_matches([' ', '!']))));
+        warnings.extend(stops.iter().chain(&idle).map(|line| for_target(line.trim_start_matches([' ', '!'])) + "."));
     }
 
     let [source_commit, target_commit] =
@@ -87,7 +90,7 @@ fn warnings(source: &App, code: &Release, target: &App, next: &Release) -> Vec<S
     }
 
     let mut compiled_in = code.env.clone();
-    compiled_in.retain(|name, value| is_for_bundlers(name) && next.env.get(name).is_some_and(|own| own != value));
+    compiled_in.retain(|name, value| is_for_bundlers(name) && next.env.get(name) != Some(value));
     if !compiled_in.is_empty() {
         let names = Vec::from_iter(compiled_in.into_keys()).join(", ");
         warnings.push(format!("The build has probably compiled in the values that {source} has for {names}."));

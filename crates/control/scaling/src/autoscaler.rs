@@ -9,7 +9,7 @@ use flynn_store::{Error, HasUuid as _, Result};
 
 use crate::figures::Collector;
 use crate::policy::{self, Figures, History};
-use crate::resize::resize;
+use crate::resize::{resize, scalable_release};
 use crate::table::{self, Subject};
 
 /// How soon a controller notices the first rule, or takes over from one that has died.
@@ -63,7 +63,10 @@ async fn review(
     now: Duration,
 ) -> Result<()> {
     let mut problem = match subject.count {
-        0 => format!("it is stopped: `flynn scale {}={}` starts it", subject.kind, subject.rule.min),
+        0 => match scalable_release(&mut *api.sql().await?, &subject.app, &subject.kind).await {
+            Err(Error::Api(refusal)) => refusal.message,
+            _ => format!("it is stopped: `flynn scale {}={}` starts it", subject.kind, subject.rule.min),
+        },
         _ => policy::missing_figure(&subject.rule, figures).unwrap_or_default().to_owned(),
     };
 

@@ -184,6 +184,14 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
+        fn a_typed_rule_is_refused_or_stored_without_loss(words in "( +(min|max|requests|cpu|queue|ü)=[0-9]{0,3}%?){0,3}") {
+            if let Ok(rule) = format!("{RULE}{words}").parse::<Autoscale>() {
+                prop_assert!(1 <= rule.min && rule.min <= rule.max);
+                prop_assert_eq!(rule.to_string().parse(), Ok(rule));
+            }
+        }
+
+        #[test]
         fn any_load_keeps_the_bounds_and_the_pace(
             loads in prop::collection::vec((2..500_u64, prop::option::weighted(0.9, 0.0..300.0)), 1..10),
         ) {

@@ -7,6 +7,7 @@ use flynn_controller_client::ClientError;
 use flynn_types::backup::{BackupState, LATEST};
 use flynn_types::controller::{DETACHED, NewPendingChange, Release, Volume, VolumeMount};
 use flynn_types::resource::{ResourceType, parse_value};
+use flynn_types::scaling::ScalingSettings;
 
 use crate::commands::scale;
 use crate::failure::Failure;
@@ -59,6 +60,12 @@ pub(super) async fn add(controller: &Client, app: &str, arguments: &Arguments) -
     if has_code && !release.processes.contains_key(job_type) {
         let types: Vec<_> = release.processes.into_keys().collect();
         return Err(Failure::new(format!("{app} has no process type {job_type}: it has {}", types.join(", "))));
+    }
+
+    if controller.app(app).await?.is_some_and(|app| ScalingSettings::of(&app.meta).autoscale.contains_key(job_type)) {
+        return Err(Failure::new(format!(
+            "{job_type} scales by itself, so each new job would get an empty volume: first type `flynn autoscale off {job_type}`"
+        )));
     }
 
     let is_postponed = deploy::is_postponed(controller, app, arguments).await?;

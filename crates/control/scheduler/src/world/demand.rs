@@ -76,7 +76,7 @@ impl Demands {
         let Some(first) = self.reports.values().next().filter(|_| self.is_complete()) else { return totals };
         for service in first.measured.keys() {
             if self.reports.values().all(|report| report.measured.contains_key(service)) {
-                totals.insert(service.clone(), self.loads(service).map(|load| load.in_flight).sum());
+                totals.insert(service.clone(), self.loads(service).fold(0.0, |sum, load| sum + load.in_flight));
             }
         }
         totals
