@@ -31,6 +31,8 @@ pub enum Delivery {
 struct Payload {
     #[serde(rename = "ref")]
     reference: String,
+    /// Only an event for a deletion has this, and its `ref` is a short name. Gitea sends no push for a deleted branch.
+    ref_type: String,
     after: String,
     sender: Option<Sender>,
     /// GitLab's form of the sender.
@@ -91,14 +93,15 @@ impl Event<'_> {
 
     /// Returns `None` for another kind of event.
     pub(crate) fn push(&self) -> Result<Option<Push>> {
-        if !["push", "Push Hook"].contains(&self.name) {
+        if !["push", "Push Hook", "delete"].contains(&self.name) {
             return Ok(None);
         }
 
         let payload: Payload = self.payload()?;
         let login = payload.sender.and_then(|sender| sender.login).or(payload.user_username).unwrap_or_default();
+        let short_name = if payload.ref_type == "branch" { payload.reference.as_str() } else { "" };
         Ok(Some(Push {
-            branch: payload.reference.strip_prefix("refs/heads/").unwrap_or_default().to_owned(),
+            branch: payload.reference.strip_prefix("refs/heads/").unwrap_or(short_name).to_owned(),
             is_deletion: payload.after.bytes().all(|digit| digit == b'0'),
             author: self.author(&login),
         }))

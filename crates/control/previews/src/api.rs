@@ -218,12 +218,11 @@ async fn turn_on(
     store::repository::of_app(change.sql(), owned.id).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
     audit::describe(format!("Turn previews on, with {} data", settings.data));
 
-    let is_admins_decision = settings.data == PreviewData::Unmasked && caller.may(Action::Manage, &owned);
-    save_settings(&api, change, &caller, &app, Some(&settings), is_admins_decision).await
+    save_settings(&api, change, &caller, &app, Some(&settings)).await
 }
 
 async fn turn_off(State(api): State<ApiState>, caller: Caller, Authorized(app): Authorized) -> Result<()> {
-    save_settings(&api, api.change().await?, &caller, &app, None, false).await
+    save_settings(&api, api.change().await?, &caller, &app, None).await
 }
 
 async fn save_settings(
@@ -232,14 +231,15 @@ async fn save_settings(
     caller: &Caller,
     app: &App,
     settings: Option<&PreviewSettings>,
-    allows_unmasked: bool,
 ) -> Result<()> {
     let old = store::app::lock(change.sql(), &app.id).await?;
     let mut new = old.clone();
     PreviewSettings::write(settings, &mut new.meta);
     apps::check_preview_rights(change.sql(), caller, &old, &new).await?;
     apps::save(api, &mut change, &old, &new).await?;
-    store::repository::allow_unmasked(change.sql(), app.uuid()?, allows_unmasked).await?;
+    if caller.may(Action::Manage, &store::access::get(change.sql(), app.uuid()?).await?) {
+        store::repository::approve_previews(change.sql(), app.uuid()?, settings).await?;
+    }
     commit(api, change).await
 }
 

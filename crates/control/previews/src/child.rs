@@ -118,6 +118,17 @@ pub(crate) async fn purge(api: &ApiState, id: AppUuid) -> Result<()> {
     Ok(())
 }
 
+/// Lets a preview that somebody has kept behave like any other app. Does nothing for a deleted one.
+pub(crate) async fn make_ordinary(api: &ApiState, id: AppUuid) -> Result<()> {
+    let mut change = api.change().await?;
+    let Some(owned) = store::access::get_all(change.sql(), &[id]).await?.pop() else { return Ok(()) };
+    let old = store::app::lock(change.sql(), &owned.app.id).await?;
+    let mut new = old.clone();
+    new.meta.remove(preview::PARENT);
+    apps::save(api, &mut change, &old, &new).await?;
+    change.commit().await
+}
+
 /// Returns whether the app has had an unfinished build.
 pub(crate) async fn cancel_builds(sql: &mut PgConnection, id: AppUuid) -> Result<bool> {
     let mut builds = store::build::of_app(sql, id).await?;

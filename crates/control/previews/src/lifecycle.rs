@@ -48,7 +48,9 @@ pub(crate) async fn remove_if_over(
     match preview.app_id {
         Some(id) if !is_lost => child::purge(api, id).await?,
         _ => {
-            preview.app_id = None;
+            if let Some(id) = preview.app_id.take() {
+                child::make_ordinary(api, id).await?;
+            }
             preview.progress = Progress::default();
             preview.save(&mut *api.sql().await?).await?;
         }

@@ -19,6 +19,11 @@ pub(crate) struct Parent {
     pub(crate) connection: Connection,
 }
 
+/// Returns the settings that take something out of the parent.
+fn disclosure(settings: &PreviewSettings) -> impl PartialEq {
+    (settings.data, &settings.mask, settings.data_for_forks, &settings.inherit, settings.schedules)
+}
+
 impl Parent {
     /// Returns `None` if the app is deleted, has no repository, or has previews turned off.
     pub(crate) async fn load(sql: &mut PgConnection, id: AppUuid) -> Result<Option<Self>> {
@@ -40,8 +45,8 @@ impl Parent {
             None
         } else if !self.connection.is_from_admin {
             Some("the app is protected, so an admin has to connect the repository again")
-        } else if self.settings.data == PreviewData::Unmasked && !self.connection.allows_unmasked {
-            Some("the app is protected, so an admin has to type `flynn preview on data=unmasked`")
+        } else if disclosure(&self.settings) != disclosure(&self.connection.approved_previews) {
+            Some("the app is protected, so an admin has to confirm its settings with `flynn preview on`")
         } else {
             None
         }

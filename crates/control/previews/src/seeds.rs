@@ -13,6 +13,8 @@ use crate::table::{self, StoredSeed};
 
 /// The time of day, in UTC, at which seeds are replaced.
 const REFRESH_TIME: TimeDelta = TimeDelta::hours(4);
+/// Further seeds wait, so that slow masking commands leave room for the operations of other apps.
+const CONCURRENT_SEEDS: i64 = 2;
 
 /// The seeds that were made with the parent's present settings, newest first.
 pub(crate) struct Seeds(Vec<StoredSeed>);
@@ -84,7 +86,7 @@ pub(crate) async fn advance(
 
     let Some(parent) = parent.filter(|_| !is_busy) else { return Ok(is_busy) };
     let is_due = Seeds::of(api, parent).await?.is_due(parent);
-    if is_due {
+    if is_due && table::count_seeds_in_progress(&mut *api.sql().await?).await? < CONCURRENT_SEEDS {
         begin(api, parent).await?;
     }
     Ok(is_due)

@@ -140,6 +140,10 @@ impl Step<'_> {
     async fn create_databases(&self) -> Result<()> {
         let mut originals = self.databases_of(self.notes.parent_id).await?;
         originals.retain(|original| !self.notes.is_seed || COPIED_PROVIDERS.contains(&original.provider_name.as_str()));
+        if self.notes.is_seed && originals.is_empty() {
+            return Err(invalid("", "the app has no PostgreSQL, MySQL or MongoDB resource to copy: set data=empty"));
+        }
+
         // The first engine of an app gets this variable.
         originals.sort_by_key(|original| (!original.is_main, !original.resource.env.contains_key("DATABASE_URL")));
 
@@ -181,7 +185,11 @@ impl Step<'_> {
         let deployed = store::release::current_of(change.sql(), &self.parent.owned.app).await?.unwrap_or_default();
         let deployed = AppData::of(change.sql(), &self.parent.owned.app).await?.with_present_passwords(deployed);
 
-        let env = variables::inherited(&self.parent.settings, &deployed.env, &databases, self.notes.is_fork);
+        // An inherited variable may name a real database outside of the cluster, which the masking command would destroy.
+        let mut settings = self.parent.settings.clone();
+        settings.inherit.retain(|_| !self.notes.is_seed);
+
+        let env = variables::inherited(&settings, &deployed.env, &databases, self.notes.is_fork);
         let mut release = Release { env, ..Release::default() };
         release.env.extend(self.notes.env.clone());
         for (kind, process) in deployed.processes {

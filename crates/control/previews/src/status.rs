@@ -71,10 +71,10 @@ impl<'a> Reporter<'a> {
             "description": description(preview.progress.state),
             "target_url": self.link(preview).await.map_err(|err| err.to_string())?,
         });
-        if provider == "GitLab" {
-            // GitLab looks for a branch with the commit, and the commit of a fork is on none.
-            let of_request = format!("refs/merge-requests/{}/head", preview.request.number.unwrap_or_default());
-            body["ref"] = json!(if preview.request.is_fork { &of_request } else { &preview.request.branch });
+        // GitLab looks for a branch with the commit, and the commit of a fork is on none. Naming the branch of another request
+        // could create a second pipeline, whose success would hide a failure of the first.
+        if provider == "GitLab" && preview.request.is_fork {
+            body["ref"] = json!(format!("refs/merge-requests/{}/head", preview.request.number.unwrap_or_default()));
         }
 
         let request = Request::post(endpoint(provider, &repository, &preview.request.commit))

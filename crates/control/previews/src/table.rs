@@ -167,3 +167,9 @@ pub(crate) async fn mark_seeds_stale(sql: &mut PgConnection, parent: AppUuid) ->
     update.bind(parent).execute(sql).await?;
     Ok(())
 }
+
+pub(crate) async fn count_seeds_in_progress(sql: &mut PgConnection) -> Result<i64> {
+    Ok(sqlx::query_scalar("SELECT count(*) FROM preview_seeds WHERE NOT is_ready AND error = ''")
+        .fetch_one(sql)
+        .await?)
+}

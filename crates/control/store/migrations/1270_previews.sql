@@ -2,8 +2,8 @@ ALTER TABLE repositories
   -- The repository's web address, and an encrypted token for the statuses of its commits.
   ADD status_url text,
   ADD account_key text,
-  -- An admin has decided that previews may get the data of this app as it is.
-  ADD allows_unmasked boolean;
+  -- The settings for previews that an admin has last set. Nothing else takes data out of a protected app.
+  ADD approved_previews jsonb;
 
 CREATE TABLE previews (
   id uuid PRIMARY KEY DEFAULT uuid_generate_v4(),

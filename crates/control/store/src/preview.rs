@@ -53,7 +53,14 @@ pub async fn put(
            AND ($5 IS NULL OR (p.request->'commit', p.is_closed) <> ($3->'commit', $4))",
     );
     let upsert = upsert.bind(parent).bind(name).bind(Json(request)).bind(is_closed).bind(event_at);
-    Ok(upsert.execute(sql).await?.rows_affected() > 0)
+    if upsert.execute(&mut *sql).await?.rows_affected() > 0 {
+        return Ok(true);
+    }
+
+    // A "reopened" that overtakes its "closed" looks repeated, but it makes that event outdated.
+    let update = sqlx::query("UPDATE previews SET event_at = $3 WHERE parent_id = $1 AND name = $2 AND event_at < $3");
+    update.bind(parent).bind(name).bind(event_at).execute(sql).await?;
+    Ok(false)
 }
 
 /// Has the preview that was made by hand for a branch built again, or closed. Returns whether there is one.

@@ -1,6 +1,7 @@
 //! `repositories`.
 
 use flynn_database::encryption::{decrypt_text, encrypt_text};
+use flynn_types::preview::PreviewSettings;
 use flynn_types::secret::Secret;
 use flynn_types::source::RepositorySettings;
 use flynn_types::time::GoTime;
@@ -32,8 +33,8 @@ pub struct Connection {
     /// The repository's web address, at which previews show their states. Empty without a token.
     pub status_url: String,
     pub status_token: Secret,
-    /// An admin has decided that previews may get the app's data as it is.
-    pub allows_unmasked: bool,
+    /// The settings for previews that an admin has last set.
+    pub approved_previews: PreviewSettings,
 }
 
 fn connection(row: &PgRow) -> sqlx::Result<Connection> {
@@ -48,7 +49,7 @@ fn connection(row: &PgRow) -> sqlx::Result<Connection> {
         last_delivery: row.try_get("last_delivery")?,
         status_url: row.or_default("status_url")?,
         status_token: decrypt_text(row, "account_key")?.into(),
-        allows_unmasked: row.or_default("allows_unmasked")?,
+        approved_previews: row.or_default::<Json<_>>("approved_previews")?.0,
     })
 }
 
@@ -97,8 +98,12 @@ pub async fn set_status_token(sql: &mut PgConnection, app_id: AppUuid, url: &str
     Ok(())
 }
 
-pub async fn allow_unmasked(sql: &mut PgConnection, app_id: AppUuid, is_allowed: bool) -> Result<()> {
-    let update = sqlx::query("UPDATE repositories SET allows_unmasked = $2 WHERE app_id = $1");
-    update.bind(app_id).bind(is_allowed).execute(sql).await?;
+pub async fn approve_previews(
+    sql: &mut PgConnection,
+    app_id: AppUuid,
+    settings: Option<&PreviewSettings>,
+) -> Result<()> {
+    let update = sqlx::query("UPDATE repositories SET approved_previews = $2 WHERE app_id = $1");
+    update.bind(app_id).bind(settings.map(Json)).execute(sql).await?;
     Ok(())
 }

@@ -6,6 +6,7 @@ use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation, app_meta};
 use flynn_types::error::{ErrorCode, with_causes};
+use flynn_types::preview;
 use flynn_types::router::Route;
 use flynn_types::scaling::ScalingSettings;
 use futures_util::{StreamExt as _, stream};
@@ -293,6 +294,15 @@ impl<'a> Restore<'a> {
         // The backup may have been made in the middle of another restore.
         let mut meta = saved_meta(&saved.app);
         meta.remove(UNFINISHED);
+
+        // Older settings could delete all previews, or give them data that somebody has withdrawn since.
+        if let Some(live) = plan.existing() {
+            for key in [preview::SETTINGS, preview::PARENT] {
+                meta.remove(key);
+                meta.extend(live.app.meta.get(key).map(|value| (key.to_owned(), value.clone())));
+            }
+        }
+
         let scaling = ScalingSettings::of(&meta);
         ScalingSettings::default().write(&mut meta);
         let settings =
@@ -428,6 +438,7 @@ fn unfinished(err: &Error) -> Error {
 /// A system app of an earlier release controls the cluster without saying so. A new one has to say it.
 fn saved_meta(saved: &App) -> BTreeMap<String, String> {
     let mut meta = saved.meta.clone();
+    meta.remove(preview::PARENT);
     if saved.is_system() {
         meta.entry(app_meta::CLUSTER_ACCESS.to_owned()).or_insert_with(|| true.to_string());
     }

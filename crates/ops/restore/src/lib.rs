@@ -101,6 +101,8 @@ pub async fn run(config: &Config) -> Result<bool> {
     let teams = access::team_ids(&saved.client).await.with_context(|| "read the teams of the backup".into())?;
     if let Some(name) = &order.app {
         saved.narrow_to(&server, name).await?;
+    } else {
+        saved.leave_out_previews(&server).await?;
     }
     saved.take_stock(&server).await?;
     if let Some(name) = &order.new_name {

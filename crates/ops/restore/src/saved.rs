@@ -158,6 +158,19 @@ impl SavedCluster {
         Ok(())
     }
 
+    /// Restored previews and seeds would be ordinary apps, which nothing ever deletes.
+    pub(crate) async fn leave_out_previews(&mut self, server: &Server) -> Result<()> {
+        let mut sql = server.connect(&self.database).await?;
+        let select = sqlx::query_scalar(
+            "SELECT app_id::text FROM previews JOIN apps USING (app_id) WHERE NOT is_protected AND apps.team = previews.team
+             UNION SELECT app_id::text FROM preview_seeds WHERE app_id IS NOT NULL",
+        );
+        let ids: Vec<String> =
+            select.fetch_all(&mut sql).await.with_context(|| "read the previews of the backup".into())?;
+        self.apps.retain(|saved| !ids.contains(&saved.app.id));
+        Ok(())
+    }
+
     pub(crate) async fn open(config: &Config, server: &Server, order: &RestoreRequest) -> Result<Self> {
         // In any other mode, the controller would purge the backup's deleted resources at their providers.
         let restore_mode = ("RESTORE_MODE".to_owned(), "true".to_owned());

@@ -4,6 +4,7 @@ use aws_lc_rs::hmac;
 use axum::http::Method;
 use flynn_test_controller::{Company, MARKER, Response};
 use flynn_test_support::install;
+use flynn_types::controller::App;
 use flynn_types::preview::{PreviewState, Previews};
 use flynn_types::source::{BuildAssignment, Repository};
 use serde_json::{Value, json};
@@ -135,22 +136,50 @@ async fn each_commit_from_a_fork_needs_an_approval_and_gets_no_variable() {
 }
 
 #[tokio::test]
-async fn unmasked_data_of_a_protected_app_needs_its_admins_decision() {
+async fn the_data_and_variables_of_a_protected_app_need_its_admins_decision() {
+    for settings in
+        [json!({ "data": "unmasked" }), json!({ "data": "masked", "mask": "true" }), json!({ "inherit": ["SECRET"] })]
+    {
+        let shop = Shop::with_previews(json!({})).await;
+        let developer = shop.company.member("developer", "web", "developer").await;
+        let admin = shop.company.member("admin", "web", "admin").await;
+        let (deployer, _) = shop.company.deploy_token(&admin).await;
+        assert_eq!(deployer.put(SETTINGS, settings.clone()).await.status, 403);
+        developer.put(SETTINGS, settings.clone()).await.empty();
+
+        shop.company.protect_shop().await;
+
+        assert_eq!(developer.put(SETTINGS, settings.clone()).await.status, 403);
+        developer.post(PREVIEWS, json!({ "branch": "cart" })).await.says(200, "cart");
+        shop.shows(r#""detail":"the app is protected, so an admin has to confirm"#).await;
+        admin.put(SETTINGS, settings).await.empty();
+        assert!(!admin.get(PREVIEWS).await.json::<Previews>().seed.error.contains("protected"));
+    }
+}
+
+#[tokio::test]
+async fn a_reopened_request_keeps_its_preview_when_its_closing_arrives_last() {
     let shop = Shop::with_previews(json!({})).await;
+    let [opened, closed, mut reopened] = github(["opened", "closed", "reopened"]);
+    reopened["pull_request"]["updated_at"] = "2020-01-01T00:00:00Z".into();
+    shop.deliver(&opened).await.says(200, "was requested");
+
+    shop.deliver(&reopened).await.says(200, "repeated");
+
+    shop.deliver(&closed).await.says(200, "a later one has come first");
+}
+
+#[tokio::test]
+async fn a_developer_cannot_read_what_the_masking_command_prints() {
+    let shop = Shop::with_previews(json!({ "data": "masked", "mask": "bin/mask" })).await;
     let developer = shop.company.member("developer", "web", "developer").await;
-    let admin = shop.company.member("admin", "web", "admin").await;
-    let (deployer, _) = shop.company.deploy_token(&admin).await;
-    let unmasked = json!({ "data": "unmasked" });
-    assert_eq!(deployer.put(SETTINGS, unmasked.clone()).await.status, 403);
-    developer.put(SETTINGS, unmasked.clone()).await.empty();
+    shop.company.controller.wait_for_text("/apps", "shop-seed-").await;
+    let apps: Vec<App> = developer.get("/apps").await.json();
+    let seed = apps.iter().find(|app| app.name.starts_with("shop-seed-")).unwrap();
 
-    shop.company.protect_shop().await;
-
-    assert_eq!(developer.put(SETTINGS, unmasked.clone()).await.status, 403);
-    developer.post(PREVIEWS, json!({ "branch": "cart" })).await.says(200, "cart");
-    shop.shows(r#""detail":"the app is protected, so an admin has to type"#).await;
-    admin.put(SETTINGS, unmasked).await.empty();
-    assert!(!admin.get(PREVIEWS).await.json::<Previews>().seed.error.contains("protected"));
+    for path in ["log", "log/search"] {
+        assert_eq!(developer.get(&format!("/apps/{}/{path}", seed.id)).await.status, 403);
+    }
 }
 
 #[tokio::test]

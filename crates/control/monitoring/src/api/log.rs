@@ -10,12 +10,14 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_core::ApiState;
-use flynn_core::auth::{Authorized, Permission};
+use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_endpoints::Endpoints;
 use flynn_http::{Client, ClientError};
-use flynn_store::{Error, Result, invalid};
+use flynn_store::{Error, HasUuid as _, Result, invalid};
 use flynn_types::access::Action;
+use flynn_types::controller::App;
 use flynn_types::error::ApiError;
+use flynn_types::preview;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -52,12 +54,26 @@ struct Chunk {
     data: Option<Box<RawValue>>,
 }
 
+/// The seed of previews is a protected app, and the output of its masking command may quote real data.
+pub(super) async fn check_seed_access(api: &ApiState, caller: &Caller, app: &App) -> Result<()> {
+    if app.meta.contains_key(preview::PARENT) {
+        let sql = &mut *api.sql().await?;
+        let owned = flynn_store::access::get(sql, app.uuid()?).await?;
+        if owned.is_protected {
+            caller.require_on(sql, Action::Reveal, &owned).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn log(
     State(api): State<ApiState>,
+    caller: Caller,
     Authorized(app): Authorized,
     Query(parameters): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response> {
+    check_seed_access(&api, &caller, &app).await?;
     if parameters.get("lines").is_some_and(|lines| !lines.is_empty() && lines.parse::<u64>().is_err()) {
         return Err(invalid("lines", "must be a number of lines"));
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use flynn_core::auth::{Authorized, Permission};
+use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::{ApiState, audit, hosts};
 use flynn_endpoints::{Endpoints, QueryInput};
 use flynn_store::{Result, invalid};
@@ -23,9 +23,11 @@ pub(super) fn endpoints() -> Endpoints {
 
 async fn search(
     State(api): State<ApiState>,
+    caller: Caller,
     Authorized(app): Authorized,
     QueryInput(query): QueryInput<LogQuery>,
 ) -> Result<Json<LogPage>> {
+    super::log::check_seed_access(&api, &caller, &app).await?;
     if query.grep.len() > MAX_PATTERN_BYTES {
         return Err(invalid("grep", format!("must have at most {MAX_PATTERN_BYTES} bytes")));
     }

@@ -11,6 +11,7 @@ use flynn_project_plan::attachment_name;
 use flynn_project_types::Question;
 use flynn_store::{self as store, Error, Result, invalid};
 use flynn_types::access::Action;
+use flynn_types::preview::PreviewSettings;
 use sqlx::PgConnection;
 
 use crate::live;
@@ -31,6 +32,11 @@ pub(super) async fn all(
         if !project.members.contains_key(service) {
             let joined = join(sql, caller, project, service, &app.app, approved, &mut reading.questions).await;
             results.push((service.clone(), joined));
+        }
+        if let Some(Member { owned, .. }) = project.members.get(service) {
+            let mut changed = owned.app.clone();
+            PreviewSettings::write(app.previews.as_ref(), &mut changed.meta);
+            results.push((service.clone(), apps::check_preview_rights(sql, caller, &owned.app, &changed).await));
         }
     }
 

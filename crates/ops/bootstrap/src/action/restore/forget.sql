@@ -48,6 +48,12 @@ UPDATE operations SET state = 'undoing', error = 'the cluster was restored from 
 UPDATE operations SET leased_until = now() WHERE ended_at IS NULL;
 \endif
 
+-- The data of a seed may have been saved before it was masked.
+SELECT to_regclass('preview_seeds') IS NOT NULL AS has_seeds \gset
+\if :has_seeds
+UPDATE preview_seeds SET is_ready = false, is_stale = true, error = 'the cluster was restored from a backup';
+\endif
+
 DROP TABLE components;
 
 -- Move pushed apps to the new cluster's build and run images.
