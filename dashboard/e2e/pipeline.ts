@@ -44,7 +44,7 @@ async function wakeTheAppAndAutoscaleIt({ admin }: Story) {
 }
 
 async function turnPreviewsOn({ admin, domain }: Story) {
-  // Nothing is fetched from here: the masking command fails, so no preview gets as far as its build.
+  // Nothing is fetched from here: the app never gets a seed, so no preview gets as far as its build.
   const repository = `hello.${domain}/team/live`;
   await flynn("-a", APP, "repository", "connect", `https://${repository}.git`);
   await admin.follow("Previews");
