@@ -162,7 +162,9 @@ fn list(app: &str, all: &Previews) -> Result<(), Failure> {
     }
     match &all.settings {
         Some(settings) => output::message(&format!("Settings: {}", describe(settings))),
-        None => output::message(&format!("Previews are off for {app}: `flynn preview on` turns them on.")),
+        None => output::message(&format!(
+            "Previews are off for {app}: they need a connected repository and `flynn preview on`."
+        )),
     }
     if all.seed.copied_at.is_some() {
         output::message(&format!("The seed is from {}.", times::utc(all.seed.copied_at)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use flynn_job_options::JobOptions;
 use flynn_types::controller::{ProcessType, release_meta};
+use flynn_types::preview::PreviewSettings;
 use flynn_types::project::{BORROWED_VOLUMES, NAMED_VOLUMES};
 use flynn_types::resource::{Resources, format_value};
 
@@ -66,7 +67,7 @@ impl Settings {
             settings.show(format!("autoscaling of {kind}"), rule);
         }
         if let Some(previews) = &state.previews {
-            settings.show(PREVIEWS, format!("at most {}, with {} data", previews.max, previews.data));
+            settings.show(PREVIEWS, describe_previews(previews));
             settings.hide(PREVIEWS, previews);
         }
         settings.show("start timeout", format!("{} s", state.deploy_timeout));
@@ -179,4 +180,16 @@ pub(crate) fn changed_limits(process: &ProcessType) -> BTreeMap<String, String> 
         }
     }
     limits
+}
+
+/// The person who approves a plan has to see everything that previews would take out of the app.
+fn describe_previews(previews: &PreviewSettings) -> String {
+    let PreviewSettings { max, days, sleep, data, mask, data_for_forks, inherit, schedules, domain } = previews;
+    let mut parts = vec![format!("at most {max} for {days} days, asleep after {sleep}, with {data} data")];
+    parts.extend(data_for_forks.then(|| "also for forks".to_owned()));
+    parts.extend((!mask.is_empty()).then(|| format!("masked by {mask:?}")));
+    parts.extend(inherit.iter().map(|name| format!("with {name}")));
+    parts.extend(schedules.then(|| "with the schedules".to_owned()));
+    parts.extend((!domain.is_empty()).then(|| format!("below {domain}")));
+    parts.join(", ")
 }

@@ -112,7 +112,9 @@ async fn commit(api: &ApiState, change: Change) -> Result<()> {
 }
 
 async fn find(change: &mut Change, parent: &Parent, name: &str) -> Result<StoredPreview> {
-    let found = table::previews(change.sql(), parent.owned.id).await?.into_iter().find(|preview| preview.name == name);
+    let all = table::previews(change.sql(), parent.owned.id).await?;
+    let found =
+        [name, &name_for(name)].iter().find_map(|name| all.iter().find(|preview| preview.name == *name)).cloned();
     Ok(found
         .ok_or_else(|| ApiError::object_not_found(format!("there is no preview {name}: `flynn preview` lists all")))?)
 }
@@ -184,7 +186,11 @@ async fn delete(
     Path((_, name)): PreviewPath,
 ) -> Result<()> {
     let (mut change, parent) = begin(&api, &caller, &app).await?;
-    if !find(&mut change, &parent, &name).await?.close(change.sql()).await? {
+    let preview = find(&mut change, &parent, &name).await?;
+    if store::access::get_all(change.sql(), preview.app_id.as_slice()).await?.iter().any(|owned| owned.is_protected) {
+        return Err(invalid("", format!("{} is protected, so it stays as an ordinary app", preview.app_name)));
+    }
+    if !preview.close(change.sql()).await? {
         return Err(ApiError::conflict(format!("{name} has just got a new commit: delete it again")).into());
     }
     audit::describe(format!("Delete the preview {name}"));

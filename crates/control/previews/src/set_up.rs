@@ -120,6 +120,20 @@ struct Step<'a> {
     app: App,
 }
 
+/// Moves and restores leave the database that is no longer used attached, under a name from its id.
+fn is_left_over(database: &ResourceAttachment) -> bool {
+    let id = database.name.strip_prefix("OLD_").or(database.name.strip_prefix("RESTORED_"));
+    !database.is_main && id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// A further database may be a copy of the real data that the masking command does not know, so the command has to name it.
+fn is_copied(database: &ResourceAttachment, mask: &str) -> bool {
+    let variables = database.variables();
+    let is_named =
+        mask.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(|word| variables.contains_key(word));
+    COPIED_PROVIDERS.contains(&database.provider_name.as_str()) && (database.is_main || mask.is_empty() || is_named)
+}
+
 /// Finds the database that plays the same role in another app.
 fn counterpart<'a>(original: &ResourceAttachment, others: &'a [ResourceAttachment]) -> Option<&'a ResourceAttachment> {
     let mut alike = others.iter().filter(|other| other.provider_name == original.provider_name);
@@ -139,7 +153,8 @@ impl Step<'_> {
 
     async fn create_databases(&self) -> Result<()> {
         let mut originals = self.databases_of(self.notes.parent_id).await?;
-        originals.retain(|original| !self.notes.is_seed || COPIED_PROVIDERS.contains(&original.provider_name.as_str()));
+        originals.retain(|original| !is_left_over(original));
+        originals.retain(|original| !self.notes.is_seed || is_copied(original, &self.notes.mask));
         if self.notes.is_seed && originals.is_empty() {
             return Err(invalid("", "the app has no PostgreSQL, MySQL or MongoDB resource to copy: set data=empty"));
         }
@@ -225,5 +240,23 @@ impl Step<'_> {
             Some(problem) => Err(invalid("", format!("the masking command has failed: {problem}"))),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_database_is_copied_only_if_the_masking_command_names_it() {
+        let mut database = ResourceAttachment {
+            provider_name: "postgres".into(),
+            name: "CRM".into(),
+            ..ResourceAttachment::default()
+        };
+        database.resource.env.insert("DATABASE_URL".into(), "postgres://db".into());
+
+        assert!(is_copied(&database, "bin/mask ${CRM_DATABASE_URL}"));
+        assert!(!is_copied(&database, "bin/mask $DATABASE_URL $NEW_CRM_DATABASE_URL"));
     }
 }

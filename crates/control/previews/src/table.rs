@@ -25,7 +25,7 @@ pub(crate) struct StoredPreview {
     pub(crate) progress: Progress,
 }
 
-/// What the task has done for a preview. Only the task writes it. It is a stored format.
+/// The work that the task has done for a preview. Only the task writes it. It is a stored format.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {

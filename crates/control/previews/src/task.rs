@@ -61,10 +61,10 @@ async fn review(api: &ApiState, id: AppUuid) -> Result<bool> {
     let mut is_busy = seeds::advance(api, id, parent.as_ref(), is_copying).await?;
 
     let mut apps = previews.iter().filter(|preview| preview.app_id.is_some()).count();
-    let mut wanted = Vec::new();
+    let mut remaining = Vec::new();
     for mut preview in previews {
         if remove_if_over(api, parent.as_ref(), &mut preview).await? {
-            wanted.push(preview);
+            remaining.push(preview);
         } else {
             is_busy = true;
         }
@@ -73,7 +73,7 @@ async fn review(api: &ApiState, id: AppUuid) -> Result<bool> {
     let Some(parent) = &parent else { return Ok(is_busy) };
     let seeds = &Seeds::of(api, parent).await?;
     let mut reporter = status::Reporter::new(api, parent);
-    for before in wanted {
+    for before in remaining {
         let has_room = apps < parent.settings.max.into();
         let mut preview = match (Lifecycle { api, parent, seeds, has_room, preview: before.clone() }).advance().await {
             Err(Error::Api(refusal)) if !refusal.retry => failed(before.clone(), refusal.message),

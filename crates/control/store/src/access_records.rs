@@ -52,9 +52,9 @@ const TABLES: [Table; 13] = [
         name: "repositories",
         export: "SELECT r.*, a.name AS app FROM repositories r JOIN apps a USING (app_id) WHERE a.deleted_at IS NULL",
         // The row of a deleted app has the webhook's id, which the restored app takes over.
-        import: "(id, app_id, settings, is_from_admin, deploy_key, private_key, signing_key, status_url, account_key, allows_unmasked)
+        import: "(id, app_id, settings, is_from_admin, deploy_key, private_key, signing_key, status_url, account_key, approved_previews)
             SELECT id, a.app_id, settings, is_from_admin, deploy_key, private_key, signing_key,
-              status_url, account_key, allows_unmasked FROM saved
+              status_url, account_key, approved_previews FROM saved
             JOIN apps a ON a.name = source->>'app' AND a.deleted_at IS NULL WHERE a.app_id NOT IN (SELECT app_id FROM repositories)
             ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id
             WHERE repositories.app_id IN (SELECT app_id FROM apps WHERE deleted_at IS NOT NULL)",

@@ -27,7 +27,13 @@ fn a_build_is_promoted_under_load_and_pull_requests_of_a_real_gitea_get_previews
     assert!(load.succeeded > 0 && load.failed.is_empty(), "{load:?}");
 
     run("sleep_and_scale");
-    for step in ["connect_gitea", "open_and_update_a_pull_request", "approve_a_fork", "close_the_pull_requests"] {
+    for step in [
+        "connect_gitea",
+        "open_and_update_a_pull_request",
+        "approve_a_fork",
+        "restore_all_apps",
+        "close_the_pull_requests",
+    ] {
         run(step);
     }
 }
