@@ -10,9 +10,9 @@ const LAYERS: [&[&str]; 9] = [
     &["background", "operations", "store"],
     &["core"],
     &["endpoints"],
-    &["builds", "dns-zones", "instances", "monitoring", "notifications"],
+    &["builds", "dns-zones", "instances", "monitoring", "notifications", "promotions", "scaling"],
     &["backups", "people"],
-    &["moves", "projects"],
+    &["moves", "previews", "projects"],
     &["controller"],
     &["scheduler", "worker"],
 ];

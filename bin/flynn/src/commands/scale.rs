@@ -91,16 +91,17 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Err(Failure::new("ERROR: the release command runs once in each push: `flynn run release` runs it now"));
     }
     mention_empty_volumes(&controller, app, &release, &processes).await?;
+    let request = request(app, release.id, processes.clone(), tags);
+    if arguments.has("--no-wait") {
+        return print_changes(&controller.scale(&request).await?);
+    }
+
     for (kind, rule) in controller.scaling(app).await?.unwrap_or_default().settings.autoscale {
         if processes.get(&kind).is_some_and(|count| *count > 0) {
             output::message(&format!("{kind} goes on scaling with {rule}: `flynn autoscale off {kind}` ends that."));
         }
     }
 
-    let request = request(app, release.id, processes, tags);
-    if arguments.has("--no-wait") {
-        return print_changes(&controller.scale(&request).await?);
-    }
     let limit = match arguments.value("--timeout") {
         Some(text) => text.parse().map_err(|_| Failure::new(format!("{text:?} is not a number of seconds")))?,
         None => default_timeout(&controller, app).await?,

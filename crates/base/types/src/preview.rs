@@ -24,7 +24,7 @@ const MAX_DAYS: u16 = 90;
 const MAX_SETTINGS_BYTES: usize = 8000;
 
 named! {
-    /// What the databases of a preview start with.
+    /// The data that the databases of a preview start with.
     PreviewData {
         #[default]
         Empty = "empty",
@@ -144,7 +144,7 @@ pub struct Preview {
     pub commit: String,
     pub is_fork: bool,
     pub state: PreviewState,
-    /// What it waits for, or why it has failed.
+    /// The reason why it waits or has failed.
     pub detail: String,
     /// The name of its app, once it has one.
     pub app: String,

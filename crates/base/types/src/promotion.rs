@@ -17,7 +17,7 @@ pub struct NewPromotion {
     pub release: Option<String>,
 }
 
-/// What a promotion would do.
+/// The effects that a promotion would have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PromotionPlan {

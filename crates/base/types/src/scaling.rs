@@ -19,7 +19,7 @@ pub const SLEEP_IGNORE: &str = "sleep.ignore";
 /// With a process type after it, the key of an [`Autoscale`] rule.
 pub const AUTOSCALE_PREFIX: &str = "autoscale.";
 
-const MAX_IDLE_TIME: Duration = Duration::from_secs(30 * 86_400);
+const MAX_IDLE_DURATION: Duration = Duration::from_secs(30 * 86_400);
 /// The router compares each request of the app with all entries.
 const MAX_IGNORED: usize = 20;
 const MAX_IGNORED_LEN: usize = 200;
@@ -76,7 +76,7 @@ pub struct Scaling {
     pub settings: ScalingSettings,
     /// The process types that are asleep.
     pub asleep: BTreeSet<String>,
-    /// What the app's people should know about its sleep, such as a reason why it stays awake.
+    /// Remarks on the app's sleep, such as a reason why it stays awake.
     pub warnings: Vec<String>,
     /// By process type: why the autoscaler cannot follow the load.
     pub problems: BTreeMap<String, String>,
@@ -111,7 +111,7 @@ pub struct DemandRule {
 impl Sleep {
     pub fn idle_time(&self) -> Result<Duration, String> {
         match humantime::parse_duration(&self.after) {
-            Ok(time) if (Duration::from_secs(1)..=MAX_IDLE_TIME).contains(&time) => Ok(time),
+            Ok(time) if (Duration::from_secs(1)..=MAX_IDLE_DURATION).contains(&time) => Ok(time),
             _ => Err(format!("cannot sleep after {:?}: give a time from 1s to 30d, such as 15m or 2h", self.after)),
         }
     }

@@ -32,7 +32,7 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
     let mut warnings = warnings(source, &code, target, &next);
     if let Some(counts) = &counts {
         // A promotion is usually typed in the checkout of the source.
-        let for_target = |text: &str| text.replace("`flynn scale", &format!("`flynn -a {} scale", target.name));
+        let for_target = |text: &str| text.replace(" scale ", &format!(" -a {} scale ", target.name));
         let stops = process_type_checks::check_removed(counts, &next)
             .map_err(|err| invalid("", for_target(&err.to_string())))?;
         let idle = process_type_checks::idle_hints(counts, &next, |kind| previous.processes.contains_key(kind));
@@ -84,7 +84,9 @@ fn warnings(source: &App, code: &Release, target: &App, next: &Release) -> Vec<S
     let (source, target) = (&source.name, &target.name);
     let mut warnings = Vec::new();
 
-    let missing: Vec<_> = code.env.keys().filter(|name| !next.env.contains_key(*name)).cloned().collect();
+    // A move or a restore leaves the previous database attached under this prefix.
+    let missing: Vec<_> =
+        code.env.keys().filter(|name| !next.env.contains_key(*name) && !name.starts_with("OLD_")).cloned().collect();
     if !missing.is_empty() {
         warnings.push(format!("{source} has variables that {target} lacks: {}.", missing.join(", ")));
     }

@@ -15,7 +15,7 @@ use sqlx::PgConnection;
 use crate::resize::scalable_release;
 use crate::table;
 
-/// Whoever may scale an app may also let it scale itself.
+/// A caller who may scale an app may also let it scale itself.
 const OPERATE: Permission = Permission::App(Action::Operate);
 
 pub fn endpoints() -> Endpoints {

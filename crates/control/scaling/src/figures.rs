@@ -13,7 +13,7 @@ use crate::table::Subject;
 /// A host that is down must not delay the apps on other hosts for long.
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Many runtimes compile and fill caches after they are up. Counting that would add jobs, which would do the same.
-const WARM_UP: Duration = Duration::from_secs(20);
+const WARM_UP_PERIOD: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(crate) struct Collector {
@@ -78,6 +78,6 @@ impl Collector {
     fn cpu_percent(&self, job_id: &str, target: f64) -> Option<f64> {
         let reading = self.cpu.get(job_id)?;
         let percent = reading.percent.unwrap_or(0.0);
-        Some(if reading.first_seen.elapsed() < WARM_UP { percent.min(target) } else { percent })
+        Some(if reading.first_seen.elapsed() < WARM_UP_PERIOD { percent.min(target) } else { percent })
     }
 }

@@ -14,7 +14,7 @@ const FALL_INTERVAL: Duration = Duration::from_secs(60);
 /// A load this close above the target adds no job. A steady load would otherwise cross the target all the time.
 const TOLERANCE: f64 = 1.1;
 /// Samples that are further apart than this say nothing about the time between them.
-const MAX_GAP: Duration = Duration::from_secs(30);
+const MAX_GAP_DURATION: Duration = Duration::from_secs(30);
 
 /// The load of all jobs of a process type together. `None` stands for a missing figure.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,7 +103,7 @@ fn highest_need(rule: &Autoscale, figures: &Figures, current: u32) -> Decision {
 
 impl History {
     fn record(&mut self, now: Duration, need: u32, count: u32, is_complete: bool) {
-        if self.needs.back().is_some_and(|(time, _)| now - *time > MAX_GAP) {
+        if self.needs.back().is_some_and(|(time, _)| now - *time > MAX_GAP_DURATION) {
             *self = Self::default();
         }
 

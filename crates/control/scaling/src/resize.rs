@@ -56,8 +56,8 @@ pub(crate) async fn resize(api: &ApiState, subject: &Subject, decision: &Decisio
         return Ok(());
     }
 
-    let wanted = i64::from(decision.count).min(api.config.max_jobs_per_process_type);
-    let count = within_quota(change.sql(), &app, &release, subject, wanted).await?;
+    let desired = i64::from(decision.count).min(api.config.max_jobs_per_process_type);
+    let count = within_quota(change.sql(), &app, &release, subject, desired).await?;
     if count == i64::from(subject.count) {
         return Ok(());
     }
@@ -66,23 +66,23 @@ pub(crate) async fn resize(api: &ApiState, subject: &Subject, decision: &Decisio
         None => drop(formations::put_back(&mut change, &app, &release, [(kind.clone(), count)].into(), None).await?),
     }
 
-    let limit = if count < wanted { "; the team's quota allows no more" } else { "" };
+    let limit = if count < desired { "; the team's quota allows no more" } else { "" };
     record(&mut change, &app, format!("Scale {kind} from {} to {count}: {}{limit}", subject.count, decision.reason))
         .await?;
     change.commit().await
 }
 
-/// Returns the highest count up to `wanted` for which the team has room.
+/// Returns the highest count up to `desired` for which the team has room.
 async fn within_quota(
     sql: &mut PgConnection,
     app: &App,
     release: &Release,
     subject: &Subject,
-    wanted: i64,
+    desired: i64,
 ) -> Result<i64> {
     let current = i64::from(subject.count);
-    if wanted <= current {
-        return Ok(wanted);
+    if desired <= current {
+        return Ok(desired);
     }
 
     let team = store::access::get(sql, app.uuid()?).await?.team;
@@ -94,13 +94,13 @@ async fn within_quota(
     let formations = store::formation::of_app(sql, app.uuid()?).await?;
     let counted: i64 = formations.iter().filter_map(|formation| formation.processes.get(&subject.kind)).sum();
 
-    for count in current + 1..=wanted {
+    for count in current + 1..=desired {
         let added = Processes::from([(subject.kind.clone(), count - counted.min(current))]);
         if let Err(refusal) = quota::compare(&team, limits, usage, Demand::of_formation(release, &added)) {
             return if count - 1 > current { Ok(count - 1) } else { Err(refusal) };
         }
     }
-    Ok(wanted)
+    Ok(desired)
 }
 
 async fn record(change: &mut Change, app: &App, description: String) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Who may promote, and what the target gets.
+//! The rights for a promotion, and the release that its target gets.
 
 use flynn_test_controller::{Company, MARKER};
 use flynn_types::controller::{App, Release};

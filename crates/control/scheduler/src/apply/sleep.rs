@@ -17,7 +17,7 @@ use flynn_types::id::{AppId, JobUuid};
 use crate::time::Time;
 use crate::world::{Formation, FormationIndex, Phase, Role, SleepTimes, Sleeper, Timer, TypeState, World};
 
-/// What speaks against an app's sleep at one moment.
+/// The obstacles to an app's sleep at one moment.
 #[derive(Default)]
 struct Activity {
     has_jobs: bool,

@@ -1,4 +1,4 @@
-//! What the scheduler remembers about the apps that may sleep.
+//! The scheduler's memory of the apps that may sleep.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

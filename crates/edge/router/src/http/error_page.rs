@@ -21,7 +21,7 @@ pub(crate) enum Reason {
     Unavailable,
     /// The app sleeps, and the request is one that does not wake it.
     Asleep,
-    /// The request has waited in vain for a job of its sleeping app.
+    /// The request has waited too long for a job of its sleeping app.
     NotAwake,
     /// The queue of a waking app is full.
     TooManyHeld,

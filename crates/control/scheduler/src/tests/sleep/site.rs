@@ -176,7 +176,7 @@ impl Site {
         }
     }
 
-    /// Invariant: no request waits in vain, and no job is stopped under a request.
+    /// Invariant: every request gets a job, and no job is stopped under a request.
     fn serve(&mut self, number: usize, stopped: &BTreeSet<JobUuid>) {
         let now = self.cluster.now;
         let router = &mut self.routers[number];
