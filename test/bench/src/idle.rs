@@ -39,7 +39,7 @@ struct Row {
 }
 
 pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<()> {
-    let percent_of_a_tick = 100.0 / rustix::param::clock_ticks_per_second() as f64 / SAMPLE_DURATION.as_secs_f64();
+    let percent_of_a_tick = percent_of_a_tick();
     platform.get("dashboard", "/")?;
     std::thread::sleep(SETTLE_DELAY);
 
@@ -64,6 +64,20 @@ pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<
     table.note("of that, cached programs and libraries, MB", &format!("{files:.1}"), "-");
     table.bound_median("idle platform, % of a core", &cpu, 1.0);
     Ok(())
+}
+
+/// Waits until the platform is idle, and returns each component's memory in MB and its percentage of a core.
+pub(crate) fn usage(platform: &Platform) -> anyhow::Result<BTreeMap<String, [f64; 2]>> {
+    std::thread::sleep(SETTLE_DELAY);
+    let before = processes(platform)?;
+    std::thread::sleep(SAMPLE_DURATION);
+
+    let rows = rows(&before, &processes(platform)?);
+    Ok(rows.into_iter().map(|(name, row)| (name, [row.memory, row.ticks * percent_of_a_tick()])).collect())
+}
+
+fn percent_of_a_tick() -> f64 {
+    100.0 / rustix::param::clock_ticks_per_second() as f64 / SAMPLE_DURATION.as_secs_f64()
 }
 
 /// When a process exits, the kernel adds all its CPU time to its parent's. So the rows cover the live processes, and

@@ -39,6 +39,7 @@ mod push;
 mod ratio;
 mod recovery;
 mod router;
+mod scaling;
 mod scheduler;
 mod shop;
 mod site;
@@ -109,6 +110,8 @@ const ALL: &[(&str, Measurement)] = &[
     ("client", client::measure),
     ("people", people::measure),
     ("projects", projects::measure),
+    ("scaling", scaling::reactions),
+    ("sleeping-apps", scaling::sleeping_apps),
     ("dashboard", dashboard::measure),
     ("router-memory", router::idle_websockets),
     ("router-http", router::http),
