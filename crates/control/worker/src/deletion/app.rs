@@ -61,7 +61,11 @@ fn event(deletion: &AppDeletion, error: String) -> NewEvent {
 async fn delete(context: &Context, lease: &Lease, id: &AppId, deleted: &mut AppDeletion) -> Result<(), DeletionError> {
     let app = id.to_string();
     let controller = &context.controller;
-    for route in controller.app_routes(&app).await? {
+
+    // The route of a domain can go only after those of its paths.
+    let mut routes = controller.app_routes(&app).await?;
+    routes.sort_by_key(|route| route.path.len() <= 1);
+    for route in routes {
         lease.ensure_valid().await?;
         let kind = match route.kind {
             RouteKind::Http => "http",
