@@ -3,6 +3,7 @@ import { ArrowUpFromLine } from "lucide-react";
 import { useState } from "react";
 
 import { api, bodyOf, ofApp, POLL_ONLY, useApi } from "../api/client";
+import { ApiError } from "../api/error";
 import { whyNot } from "../api/permissions";
 import type { PromotionPlan } from "../api/types";
 import { useApp } from "../app/useApp";
@@ -34,7 +35,7 @@ export function PromoteAction() {
       await api.POST("/apps/{app}/promotion", { ...ofApp(app), body: { from, release: plan.data.release } });
     } catch (error) {
       // The source may have a newer release, whose plan then appears with the refusal.
-      await plan.refetch();
+      if (error instanceof ApiError && error.status === 409) await plan.refetch();
       throw error;
     }
   }
