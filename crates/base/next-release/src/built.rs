@@ -16,6 +16,8 @@ pub const BUILDER: &str = "slugbuilder";
 pub const CRON: &str = "cron";
 /// The process type that runs once before a release is deployed.
 pub const RELEASE_PHASE: &str = "release";
+/// With this key in an app's metadata, its builds get no SSH key of the cluster. The previews of forks have it.
+pub const UNTRUSTED_CODE: &str = "build.untrusted";
 /// The release metadata key that names the stack.
 pub const STACK: &str = "slugrunner.stack";
 /// The release metadata keys that record where fetched code came from, and which job fetched it.

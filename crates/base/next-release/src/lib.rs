@@ -12,6 +12,6 @@ mod promotion;
 
 pub use built::{
     BRANCH, BUILDER, CLONE_URL, CONTAINER, CRON, Changes, FOLDER_DIGEST, HEALTH_PATH, JOB, RELEASE_PHASE, REVISION,
-    STACK, WEB, env, is_web, next, set_health_host, setting,
+    STACK, UNTRUSTED_CODE, WEB, env, is_web, next, set_health_host, setting,
 };
 pub use promotion::promoted;

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use flynn_blobstore_client::Blobstore;
 use flynn_build_env::BuildEnv;
 use flynn_controller_client::Client;
+use flynn_next_release::{UNTRUSTED_CODE, setting};
+use flynn_types::controller::App;
 use flynn_types::id::ReleaseId;
 use flynn_types::secret::Secret;
 
@@ -32,6 +34,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the settings for running an app's build, whose scripts can read the SSH key.
+    pub(crate) fn for_build_of(&self, app: &App) -> Self {
+        let mut config = self.clone();
+        if setting(app, UNTRUSTED_CODE).is_some() {
+            config.ssh_client_key = String::new().into();
+        }
+        config
+    }
+
     /// The network rules of `app` hold for the fetches. Only an administrator can start one without them.
     pub(crate) fn remote_access<'a>(&'a self, app: Option<&'a str>) -> RemoteAccess<'a> {
         let rules = app.map(|app| (&self.controller, app));

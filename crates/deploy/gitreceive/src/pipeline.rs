@@ -114,6 +114,7 @@ async fn build_and_deploy(
     }
 
     out.waits_for("the build to be prepared");
+    let config = &config.for_build_of(app);
     let context = BuildContext { config, app, previous: previous.as_ref(), request: &request, out };
     let stopped = cancelled.child_token();
     let (Report { result, secrets }, artifacts) =

@@ -47,6 +47,7 @@ pub(super) async fn build(
     let mut previous =
         config.controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     previous.iter_mut().for_each(|release| release.env.clear());
+    let config = &config.for_build_of(app);
     let context = BuildContext { config, app, previous: previous.as_ref(), request: &request, out };
 
     let stopped = cancelled.child_token();
