@@ -1,16 +1,15 @@
 import { GitPullRequest } from "lucide-react";
-import { Link } from "react-router";
 
 import { ofApp, POLL, useApi } from "../api/client";
 import type { Previews } from "../api/types";
 import { useApp } from "../app/useApp";
-import { appPath } from "../shell/places";
 import { Section } from "../ui/Page";
 import { Empty, Loaded } from "../ui/States";
 import { CreatePreview } from "./actions";
+import { PreviewsOff } from "./PreviewsOff";
 import { PreviewTable, STATES } from "./PreviewTable";
 import { SeedSection } from "./SeedSection";
-import { EditSettings, SettingsSection } from "./SettingsSection";
+import { SettingsSection } from "./SettingsSection";
 import { TokenSection } from "./TokenSection";
 
 /** The progress of a preview causes no events of its parent. */
@@ -32,7 +31,7 @@ export function PreviewsPage() {
         <>
           <Section
             title="Previews"
-            description="A preview is a temporary app that runs a pull request or a branch."
+            description="A preview is a temporary app or project that runs a pull request or a branch."
             actions={settings && <CreatePreview />}
           >
             {!settings && <PreviewsOff />}
@@ -51,27 +50,6 @@ export function PreviewsPage() {
             </>
           )}
         </>
-      )}
-    </Loaded>
-  );
-}
-
-function PreviewsOff() {
-  const app = useApp();
-  const query = useApi("get", "/apps/{app}/repository", ofApp(app), POLL);
-
-  return (
-    <Loaded query={query}>
-      {(repository) => (
-        <Empty icon={GitPullRequest} title="Previews are off" actions={repository && <EditSettings />}>
-          {repository ? (
-            `Each pull request for ${repository.branch} can get an address and databases of its own.`
-          ) : (
-            <>
-              To use previews, first <Link to={appPath(app, "/settings/repository")}>connect a repository</Link>.
-            </>
-          )}
-        </Empty>
       )}
     </Loaded>
   );

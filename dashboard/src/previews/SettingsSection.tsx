@@ -21,7 +21,7 @@ export function SettingsSection({ settings }: { settings: PreviewSettings }) {
   return (
     <Section
       title="Preview settings"
-      description="Except for the limit and the expiry, a change applies to new previews only."
+      description="The limit and the expiry apply at once. Delete a preview to give it all other changes."
       actions={
         <>
           <EditSettings settings={settings} />

@@ -56,7 +56,7 @@ export function PreviewActions({ preview }: { preview: Preview }) {
         icon={Trash2}
         disabledReason={reason}
         title={`Delete the preview ${name}`}
-        description="The preview's app, databases and volumes are lost, and cannot be undeleted."
+        description="The preview's apps, databases and volumes are lost, and cannot be undeleted."
         submitLabel="Delete"
         isDestructive
         command={() => flynnApp(app, "preview", "delete", name)}

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::repository::{report, text, texts};
 
 /// The crates below `crates/control`, lowest layer first. A crate uses only those of lower layers.
-const LAYERS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 10] = [
     &["database"],
     &["background", "operations", "store"],
     &["core"],
     &["endpoints"],
     &["builds", "dns-zones", "instances", "monitoring", "notifications", "promotions", "scaling"],
     &["backups", "people"],
-    &["moves", "previews", "projects"],
+    &["moves", "projects"],
+    &["previews"],
     &["controller"],
     &["scheduler", "worker"],
 ];

@@ -23,6 +23,8 @@ pub(super) const HELP: &str = "usage: flynn preview [--json]
 
 Run each pull request of the connected repository as a temporary app
 
+For an app of a project that follows a branch, each preview has the whole project.
+
 `on` changes the settings that it names, and keeps the others. They are max=5, days=7, sleep=15m,
 data=empty|masked|unmasked, mask=COMMAND, inherit=VARIABLE,VARIABLE, domain=DOMAIN,
 schedules=false and data_for_forks=false.
@@ -163,7 +165,7 @@ fn list(app: &str, all: &Previews) -> Result<(), Failure> {
     match &all.settings {
         Some(settings) => output::message(&format!("Settings: {}", describe(settings))),
         None => output::message(&format!(
-            "Previews are off for {app}: they need a connected repository and `flynn preview on`."
+            "Previews are off for {app}: they need `flynn preview on`, and a connected repository or a project that follows a branch."
         )),
     }
     if all.seed.copied_at.is_some() {
@@ -191,6 +193,7 @@ async fn follow(controller: &Client, app: &str, name: &str) -> Result<(), Failur
             PreviewState::Waiting | PreviewState::Deleting if preview.detail.is_empty() => continue,
             PreviewState::Waiting | PreviewState::Deleting => format!("Waiting, because {}", preview.detail),
             PreviewState::Preparing => format!("Preparing {}", preview.app),
+            PreviewState::Building if !preview.detail.is_empty() => format!("Building: {}", preview.detail),
             PreviewState::Building => format!("Building, as `flynn -a {} deploy log` shows", preview.app),
         };
         if line != shown {

@@ -137,7 +137,11 @@ fn check_app(description: &Description, name: &str, app: &AppSpec) -> Result<(),
 
     if let Some(previews) = &app.previews {
         previews.check()?;
-        require!(!app.has_source(), "only an app whose code comes from its own repository can have previews");
+        let count = description.apps.values().filter(|other| other.has_source() && other.previews.is_some()).count();
+        require!(
+            !app.has_source() || count == 1,
+            "a preview has the whole project, so turn previews on for only one app"
+        );
     }
     if let Some(sleep) = &app.sleep {
         sleep.check()?;

@@ -63,7 +63,7 @@ impl Interpolation<'_, '_> {
             value = value.filter(|value| !value.is_empty());
         }
 
-        let advice = format!("give it with `--set {name}=VALUE`");
+        let advice = self.reader.advice_for(name);
         match (operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1), value) {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
             (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.expand_at(other, depth + 1),

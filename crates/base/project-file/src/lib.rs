@@ -35,11 +35,23 @@ pub use description::{
 };
 pub use reader::{Input, Reading};
 
+use std::collections::BTreeSet;
+
 use reader::Reader;
 
 /// Returns the project that the files describe.
 pub fn read(input: &Input<'_>) -> Reading {
-    let mut reader = Reader::new(input);
+    read_with(Reader::new(input))
+}
+
+/// Like [`read`], for the preview of a project that has the variables with the names in `withheld`.
+///
+/// All apps are named after the preview. A secret without a value gets a random one, so that a database container still starts.
+pub fn read_for_preview(input: &Input<'_>, withheld: &BTreeSet<String>) -> Reading {
+    read_with(Reader::for_preview(input, withheld))
+}
+
+fn read_with(mut reader: Reader<'_>) -> Reading {
     let result = reader.choose_files().and_then(|files| match &files[..] {
         [file] if file.ends_with(".toml") => native::read(&mut reader, file),
         _ => compose::read(&mut reader, &files),

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::description::{AppSpec, DATABASE_MARK, Description, Engine, FileSpec};
 use crate::interpolation::Interpolation;
-use crate::reader::{HEX, Position, Reader, Result, spell};
+use crate::reader::{HEX, Position, Reader, Result, SUBSTITUTE_LEN, spell};
 
 pub(crate) fn parse_toml<T: DeserializeOwned>(file: &str, text: &str) -> Result<T> {
     toml::from_str(text)
@@ -18,9 +18,12 @@ pub(crate) fn parse_toml<T: DeserializeOwned>(file: &str, text: &str) -> Result<
 pub(crate) fn read(reader: &mut Reader<'_>, file: &str) -> Result<()> {
     let start = Position::start_of(file);
     let text = reader.text(file, &start)?;
-    let written: Description = parse_toml(file, &text)?;
+    let mut written: Description = parse_toml(file, &text)?;
     reader.out.description.name.clone_from(&written.name);
     crate::check::app_count(written.apps.len(), &start)?;
+    if reader.is_preview {
+        separate_from_parent(&mut written);
+    }
 
     for (name, secret) in &written.secrets {
         match secret.generate {
@@ -47,6 +50,21 @@ pub(crate) fn read(reader: &mut Reader<'_>, file: &str) -> Result<()> {
     }
     reader.out.description = description;
     Ok(())
+}
+
+/// A preview has neither the apps nor the secrets that the file of its parent names.
+fn separate_from_parent(description: &mut Description) {
+    for app in description.apps.values_mut() {
+        app.app.clear();
+        app.domains.clear();
+        app.previews = None;
+        for name in app.secrets.iter().filter(|name| !app.env.contains_key(*name)) {
+            description.secrets.entry(name.clone()).or_default();
+        }
+    }
+    for secret in description.secrets.values_mut() {
+        secret.generate.get_or_insert(SUBSTITUTE_LEN);
+    }
 }
 
 /// Returns the first place that has this text, or else the start of the file.

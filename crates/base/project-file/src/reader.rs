@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use flynn_project_types::{Entry, EntryKind, MAX_FILE_BYTES, Needs, Notice, Question, SourceTree, join_path};
+use flynn_types::preview::VARIABLE_PREFIX;
 use sha2::{Digest as _, Sha256};
 
 use crate::description::{AppSpec, Description, FileSpec, app_name};
@@ -14,6 +15,10 @@ const USUAL_NAMES: [&str; 5] =
     ["flynn.toml", "compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 /// The limit of all text that anchors, variables and repeated files expand to.
 const MAX_EXPANDED_BYTES: usize = 16 << 20;
+/// A Compose file does not say which variables are secrets. A random value would break others, such as `PASSWORD_MIN_LENGTH`.
+const SECRET_ENDINGS: [&str; 9] = ["PASSWORD", "PASSWD", "_PASS", "_PW", "SECRET", "KEY", "KEY_BASE", "TOKEN", "SALT"];
+/// The number of digits that replace a secret in a preview. Phoenix refuses a shorter key.
+pub(crate) const SUBSTITUTE_LEN: u8 = 64;
 
 pub(crate) type Result<T> = std::result::Result<T, Notice>;
 
@@ -95,6 +100,9 @@ pub(crate) struct Reader<'a> {
     /// The variables of `.env` or of a template.
     pub(crate) defaults: BTreeMap<String, String>,
     pub(crate) out: Reading,
+    pub(crate) is_preview: bool,
+    /// Random values for the secrets that a preview does not get from its parent.
+    substitutes: BTreeMap<String, String>,
     expanded_bytes: usize,
     used_names: RefCell<BTreeSet<String>>,
 }
@@ -109,9 +117,22 @@ impl<'a> Reader<'a> {
             folder,
             defaults: BTreeMap::new(),
             out: Reading::default(),
+            is_preview: false,
+            substitutes: BTreeMap::new(),
             expanded_bytes: 0,
             used_names: RefCell::default(),
         }
+    }
+
+    pub(crate) fn for_preview(input: &'a Input<'a>, withheld: &BTreeSet<String>) -> Self {
+        let mut reader = Self { is_preview: true, ..Self::new(input) };
+        for name in withheld {
+            if SECRET_ENDINGS.iter().any(|ending| name.to_ascii_uppercase().ends_with(ending)) {
+                let bytes = reader.random_bytes(name, SUBSTITUTE_LEN.into());
+                reader.substitutes.insert(name.clone(), spell(&bytes, HEX));
+            }
+        }
+        reader
     }
 
     pub(crate) fn finish(mut self) -> Reading {
@@ -123,9 +144,10 @@ impl<'a> Reader<'a> {
         self.out.questions.dedup();
 
         for name in self.used_names.take().into_iter().filter(|name| !self.input.variables.contains_key(name)) {
-            match self.defaults.get(&name) {
-                Some(value) => _ = self.out.used_defaults.insert(name, value.clone()),
-                None => _ = self.out.unset.insert(name),
+            match (self.substitutes.remove(&name), self.defaults.get(&name)) {
+                (Some(value), _) => _ = self.out.generated.insert(name, value),
+                (None, Some(value)) => _ = self.out.used_defaults.insert(name, value.clone()),
+                (None, None) => _ = self.out.unset.insert(name),
             }
         }
         self.out.variables =
@@ -257,20 +279,36 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn variable(&self, name: &str) -> Option<&String> {
         self.used_names.borrow_mut().insert(name.to_owned());
-        self.input.variables.get(name).or(self.defaults.get(name)).or(self.out.generated.get(name))
+        let sources = [self.input.variables, &self.substitutes, &self.defaults, &self.out.generated];
+        sources.into_iter().find_map(|source| source.get(name))
+    }
+
+    /// Says how a person gives a value to a variable that has none.
+    pub(crate) fn advice_for(&self, name: &str) -> String {
+        if self.is_preview {
+            format!("give it a default, or give the parent the variable {VARIABLE_PREFIX}{name}")
+        } else {
+            format!("give it with `--set {name}=VALUE`")
+        }
     }
 
     /// Returns the variable with this name. Without one, makes a secret of `length` random bytes.
     pub(crate) fn secret(&mut self, name: &str, length: usize, encode: impl FnOnce(&[u8]) -> String) -> String {
+        // Only the caller knows which form the value needs.
+        self.substitutes.remove(name);
         if let Some(value) = self.variable(name) {
             return value.clone();
         }
 
-        let prefix = Sha256::new().chain_update(self.input.seed).chain_update(name);
-        let blocks = (0_u32..).flat_map(|number| prefix.clone().chain_update(number.to_be_bytes()).finalize());
-        let value = encode(&blocks.take(length).collect::<Vec<_>>());
+        let value = encode(&self.random_bytes(name, length));
         self.out.generated.insert(name.to_owned(), value.clone());
         value
+    }
+
+    fn random_bytes(&self, name: &str, length: usize) -> Vec<u8> {
+        let prefix = Sha256::new().chain_update(self.input.seed).chain_update(name);
+        let blocks = (0_u32..).flat_map(|number| prefix.clone().chain_update(number.to_be_bytes()).finalize());
+        blocks.take(length).collect()
     }
 
     pub(crate) fn default_domain(&self, service: &str) -> String {

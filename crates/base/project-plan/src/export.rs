@@ -40,7 +40,7 @@ pub fn export(
         copy_routes(target, live, app);
         app.schedules.clone_from(&live.state.schedules);
         app.sleep.clone_from(&live.state.scaling.sleep);
-        app.previews = live.state.previews.clone().filter(|_| !app.has_source());
+        app.previews.clone_from(&live.state.previews);
         app.files.values_mut().for_each(make_readable);
 
         app.databases.retain(|name| live.databases.contains_key(&attachment_name(name)));

@@ -21,6 +21,8 @@ pub struct Goal {
     pub approved: BTreeSet<String>,
     /// The values that came from `.env` or from a template.
     pub used_defaults: BTreeMap<String, String>,
+    /// The routes of a preview are copies of its parent's, so the apply leaves them alone.
+    pub is_preview: bool,
 }
 
 /// Apps that share named volumes, also by way of other apps, must be on one host. So one of them holds all of those volumes.
@@ -55,6 +57,7 @@ impl Goal {
             volume_groups,
             approved: BTreeSet::new(),
             used_defaults: reading.used_defaults.clone(),
+            is_preview: false,
         })
     }
 

@@ -18,6 +18,7 @@
 mod changes;
 mod export;
 mod goal;
+mod preview;
 mod process;
 mod settings;
 mod state;
@@ -26,5 +27,6 @@ mod target;
 pub use changes::{Changes, Work, compare};
 pub use export::export;
 pub use goal::{Goal, VolumeGroup};
+pub use preview::PreviewRules;
 pub use state::{Address, AppState, Cluster, LiveApp, LiveDatabase, attachment_name};
 pub use target::{RELEASE_TYPE, Target};

@@ -222,6 +222,10 @@ impl Target<'_> {
     }
 
     fn routes(&self, app: &AppSpec, live: &LiveApp, state: &AppState) -> BTreeMap<Address, String> {
+        if self.goal.is_preview {
+            return BTreeMap::new();
+        }
+
         let web = format!("{}-web", live.service_prefix);
         let mut routes = BTreeMap::new();
         if app.public && !self.cluster.domain.is_empty() {

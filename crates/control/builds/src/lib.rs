@@ -11,11 +11,13 @@
 mod api;
 mod delivery;
 pub mod deploy_key;
+mod events;
 mod pull_request;
 mod queue;
 pub mod source;
 pub mod webhook;
 
 pub use api::endpoints;
-pub use delivery::read_payload;
+pub use delivery::{Recipient, receive};
+pub use events::update_previews;
 pub use queue::{enqueue, tasks};

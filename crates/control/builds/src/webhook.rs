@@ -45,7 +45,7 @@ struct Sender {
 }
 
 /// A request whose signature is right.
-pub(crate) struct Event<'a> {
+pub struct Event<'a> {
     pub(crate) provider: &'static str,
     pub(crate) name: &'a str,
     json: Cow<'a, [u8]>,
@@ -57,10 +57,6 @@ pub(crate) struct Push {
     pub(crate) branch: String,
     pub(crate) is_deletion: bool,
     author: String,
-}
-
-pub fn read(headers: &HeaderMap, body: &[u8], secret: &str, branch: &str) -> Result<Delivery> {
-    Ok(Delivery::of(authenticate(headers, body, secret)?.push()?, branch))
 }
 
 pub(crate) fn authenticate<'a>(headers: &'a HeaderMap, body: &'a [u8], secret: &str) -> Result<Event<'a>> {
@@ -109,13 +105,13 @@ impl Event<'_> {
 }
 
 impl Delivery {
-    pub(crate) fn of(push: Option<Push>, branch: &str) -> Self {
-        match push {
+    pub fn of(event: &Event<'_>, branch: &str) -> Result<Self> {
+        Ok(match event.push()? {
             None => Self::Ignored("The webhook works, but this event is no push."),
             Some(push) if push.branch != branch => Self::Ignored("The push was to another branch."),
             Some(push) if push.is_deletion => Self::Ignored("The branch was deleted."),
             Some(push) => Self::Push { author: push.author },
-        }
+        })
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) fn task(api: &ApiState) -> Task {
     kinds.push(flynn_instances::rotation(api));
     kinds.push(crate::scale_out::kind(api));
     kinds.push(flynn_projects::kind(api));
-    kinds.push(flynn_previews::kind(api));
+    kinds.extend(flynn_previews::kinds(api));
     kinds.push(flynn_promotions::kind(api));
     let runner = Runner::new(api.pool.clone(), kinds, Timing::default(), api.tasks.clone(), api.shutdown.clone());
 

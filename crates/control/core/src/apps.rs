@@ -293,12 +293,19 @@ pub async fn update(
     Ok(app)
 }
 
-/// Previews take data and variables out of their parent, so a token that may only deploy must not ask for that.
+/// Previews take data and variables out of their parent and its project, so a token that may only deploy must not ask for that.
 pub async fn check_preview_rights(sql: &mut sqlx::PgConnection, caller: &Caller, old: &App, new: &App) -> Result<()> {
     let settings = PreviewSettings::of(&new.meta);
     if settings.is_some() && settings != PreviewSettings::of(&old.meta) {
-        caller.require(sql, Action::Run, &old.id).await?;
-        caller.require(sql, Action::Reveal, &old.id).await?;
+        let mut ids = vec![old.uuid()?];
+        ids.extend(store::project::other_members(sql, old.uuid()?).await?);
+        for owned in store::access::get_all(sql, &ids).await? {
+            if !caller.may(Action::Read, &owned) {
+                return Err(forbidden("the settings for previews need the role developer for all apps of the project"));
+            }
+            caller.require_on(sql, Action::Run, &owned).await?;
+            caller.require_on(sql, Action::Reveal, &owned).await?;
+        }
     }
     Ok(())
 }

@@ -6,8 +6,9 @@ use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::{ApiState, apps, audit};
 use flynn_endpoints::{Endpoints, Input};
 use flynn_operations::without_details;
+use flynn_store::access::OwnedApp;
 use flynn_store::preview::Request;
-use flynn_store::{self as store, Change, HasUuid as _, Result, invalid};
+use flynn_store::{self as store, Change, HasUuid as _, Result, forbidden, invalid};
 use flynn_types::access::{Action, Role};
 use flynn_types::controller::App;
 use flynn_types::error::ApiError;
@@ -16,7 +17,9 @@ use flynn_types::preview::{
 };
 use sha2::{Digest as _, Sha256};
 
+use crate::origin::Origin;
 use crate::parent::Parent;
+use crate::removal;
 use crate::seeds::Seeds;
 use crate::status::web_address;
 use crate::table::{self, StoredPreview};
@@ -25,7 +28,8 @@ const CONFIGURE: Permission = Permission::App(Action::Deploy);
 /// [`begin`] checks more.
 const USE: Permission = Permission::App(Action::Read);
 const MAX_NAME_LEN: usize = 20;
-const NO_REPOSITORY: &str = "previews need a repository: `flynn repository connect URL` connects one";
+const NO_REPOSITORY: &str = "previews need a repository: `flynn repository connect URL` connects one to an app, and \
+    `flynn project follow NAME URL` to the apps whose code is in a project's file";
 
 type PreviewPath = Path<(String, String)>;
 
@@ -75,7 +79,7 @@ async fn list(State(api): State<ApiState>, caller: Caller, Authorized(app): Auth
     let parent = Parent::load(&mut *api.sql().await?, app.uuid()?).await?;
     if let Some(parent) = &parent {
         all.seed = Seeds::of(&api, parent).await?.describe(parent);
-        all.status_url.clone_from(&parent.connection.status_url);
+        all.status_url.clone_from(&parent.origin.status_url);
         all.settings = Some(parent.settings.clone());
     }
     let settings = all.settings.clone().unwrap_or_default();
@@ -83,7 +87,7 @@ async fn list(State(api): State<ApiState>, caller: Caller, Authorized(app): Auth
     all.previews = stored.into_iter().map(|stored| describe(stored, &settings)).collect();
 
     // The error of a copy or of the masking command may quote rows.
-    if !parent.is_some_and(|parent| caller.may(Action::Reveal, &parent.owned)) {
+    if !parent.is_some_and(|parent| parent.apps().iter().all(|owned| caller.may(Action::Reveal, owned))) {
         let failed = all.previews.iter_mut().filter(|preview| preview.state == PreviewState::Failed);
         for error in failed.map(|preview| &mut preview.detail).chain([&mut all.seed.error]) {
             *error = without_details(error).to_owned();
@@ -98,11 +102,21 @@ async fn begin(api: &ApiState, caller: &Caller, app: &App) -> Result<(Change, Pa
     let owned = store::access::get(change.sql(), app.uuid()?).await?;
     if caller.role_in_team(&owned.team) < Some(Role::Developer) {
         caller.require_on(change.sql(), Action::Deploy, &owned).await?;
+        origin_to_change(&mut change, caller, &owned).await?;
     }
 
     let parent = Parent::load(change.sql(), owned.id).await?;
     let parent = parent.ok_or_else(|| invalid("", "the app has no previews: `flynn preview on` turns them on"))?;
     Ok((change, parent))
+}
+
+/// The previews of a project copy all of its apps, so the right to deploy one of them is not enough.
+async fn origin_to_change(change: &mut Change, caller: &Caller, own: &OwnedApp) -> Result<Option<Origin>> {
+    let origin = Origin::of(change.sql(), own.id).await?;
+    if origin.iter().flat_map(|origin| origin.apps(own)).any(|owned| !caller.may(Action::Deploy, owned)) {
+        return Err(forbidden("the previews of a project need the right to deploy all of its apps"));
+    }
+    Ok(origin)
 }
 
 async fn commit(api: &ApiState, change: Change) -> Result<()> {
@@ -138,7 +152,7 @@ async fn create(
     Input(NewPreview { branch }): Input<NewPreview>,
 ) -> Result<Json<Preview>> {
     let (mut change, parent) = begin(&api, &caller, &app).await?;
-    flynn_builds::source::check_git(&parent.connection.settings.url, &branch)?;
+    flynn_builds::source::check_git(&parent.origin.url, &branch)?;
     if branch.is_empty() {
         return Err(invalid("branch", "must not be empty"));
     }
@@ -146,7 +160,7 @@ async fn create(
 
     let name = name_for(&branch);
     let request = Request { branch, author: caller.name.clone(), ..Request::default() };
-    store::preview::put(change.sql(), parent.owned.id, &name, &request, false, None).await?;
+    store::preview::put(change.sql(), parent.owned.id, &parent.origin.url, &name, &request, false, None).await?;
     let stored = find(&mut change, &parent, &name).await?;
     commit(&api, change).await?;
     Ok(Json(describe(stored, &parent.settings)))
@@ -187,8 +201,8 @@ async fn delete(
 ) -> Result<()> {
     let (mut change, parent) = begin(&api, &caller, &app).await?;
     let preview = find(&mut change, &parent, &name).await?;
-    if store::access::get_all(change.sql(), preview.app_id.as_slice()).await?.iter().any(|owned| owned.is_protected) {
-        return Err(invalid("", format!("{} is protected, so it stays as an ordinary app", preview.app_name)));
+    if let Some(kept) = removal::apps_of(change.sql(), &preview).await?.iter().find(|owned| owned.is_protected) {
+        return Err(invalid("", format!("{} is protected, so it stays as an ordinary app", kept.app.name)));
     }
     if !preview.close(change.sql()).await? {
         return Err(ApiError::conflict(format!("{name} has just got a new commit: delete it again")).into());
@@ -221,7 +235,16 @@ async fn turn_on(
 
     let mut change = api.change().await?;
     let owned = store::access::get(change.sql(), app.uuid()?).await?;
-    store::repository::of_app(change.sql(), owned.id).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
+    let origin = origin_to_change(&mut change, &caller, &owned).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
+    if let Some((project, _)) = &origin.project {
+        let parents = project.preview_parents(change.sql()).await?;
+        if let Some(other) = parents.values().find(|other| other.id != owned.id) {
+            return Err(invalid(
+                "",
+                format!("{} has the previews of the project {}: use that app", other.app.name, project.name),
+            ));
+        }
+    }
     audit::describe(format!("Turn previews on, with {} data", settings.data));
 
     save_settings(&api, change, &caller, &app, Some(&settings)).await
@@ -239,37 +262,43 @@ async fn save_settings(
     settings: Option<&PreviewSettings>,
 ) -> Result<()> {
     let old = store::app::lock(change.sql(), &app.id).await?;
+    let owned = store::access::get(change.sql(), app.uuid()?).await?;
+    let origin = origin_to_change(&mut change, caller, &owned).await?;
+
     let mut new = old.clone();
     PreviewSettings::write(settings, &mut new.meta);
     apps::check_preview_rights(change.sql(), caller, &old, &new).await?;
     apps::save(api, &mut change, &old, &new).await?;
-    if caller.may(Action::Manage, &store::access::get(change.sql(), app.uuid()?).await?) {
-        store::repository::approve_previews(change.sql(), app.uuid()?, settings).await?;
+
+    if let Some(origin) = origin.filter(|origin| origin.apps(&owned).iter().all(|app| caller.may(Action::Manage, app)))
+    {
+        origin.approve(change.sql(), settings).await?;
     }
     commit(api, change).await
 }
 
 async fn set_token(
     State(api): State<ApiState>,
+    caller: Caller,
     Authorized(app): Authorized,
     Input(new): Input<StatusToken>,
 ) -> Result<()> {
     let mut change = api.change().await?;
-    let connection =
-        store::repository::of_app(change.sql(), app.uuid()?).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
+    let owned = store::access::get(change.sql(), app.uuid()?).await?;
+    let origin = origin_to_change(&mut change, &caller, &owned).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
     let token = new.token.trim();
     if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid("token", "must be one word of ASCII characters"));
     }
 
-    let url = match web_address(if new.url.is_empty() { &connection.settings.url } else { &new.url }) {
+    let url = match web_address(if new.url.is_empty() { &origin.url } else { &new.url }) {
         _ if token.is_empty() => String::new(),
         Some(url) => url.to_string(),
         None => {
             return Err(invalid("url", "must be the repository's web address, such as https://example.com/me/shop"));
         }
     };
-    store::repository::set_status_token(change.sql(), app.uuid()?, &url, token).await?;
+    origin.set_status_token(change.sql(), &url, token).await?;
     commit(&api, change).await
 }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use flynn_core::deleted::{self, Deletion};
 use flynn_core::platform_guard::PlatformGuard;
 use flynn_core::{ApiState, apps, routes};
+use flynn_next_release::UNTRUSTED_CODE;
+use flynn_store::access::OwnedApp;
 use flynn_store::{self as store, AppUuid, Change, Error, HasUuid as _, Result};
 use flynn_types::access::AuditEntry;
-use flynn_types::controller::App;
+use flynn_types::controller::{App, EventType};
 use flynn_types::error::ErrorCode;
 use flynn_types::preview;
-use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::router::RouteKind;
 use flynn_types::scaling::SLEEP_AFTER;
 use sqlx::PgConnection;
 use uuid::Uuid;
@@ -21,101 +23,106 @@ use crate::parent::{AUTHOR, Parent};
 const INHERITED_META: [&str; 6] = ["build.", "cron.", "deploy.", "health.", "heroku.", "release."];
 
 /// Returns the transaction that creates an app without routes, and that app. Its name leaves room for `-web` in a DNS label.
-pub(crate) async fn begin(api: &ApiState, parent: &Parent, suffix: &str) -> Result<(Change, App)> {
-    let own = &parent.owned.app;
-    let mut meta = own.meta.clone();
-    meta.retain(|key, _| INHERITED_META.iter().any(|start| key.starts_with(start)));
-    meta.insert(preview::PARENT.to_owned(), own.id.clone());
-    meta.insert(SLEEP_AFTER.to_owned(), parent.settings.sleep.clone());
+pub(crate) async fn begin(api: &ApiState, parent: &Parent, suffix: &str, is_fork: bool) -> Result<(Change, App)> {
+    let name = format!("{}-{suffix}", format!("{:.25}", parent.owned.app.name).trim_end_matches('-'));
+    let mut new = modelled_on(&parent.owned.app, name, is_fork);
+    new.meta.insert(SLEEP_AFTER.to_owned(), parent.settings.sleep.clone());
 
-    let name = format!("{}-{suffix}", format!("{:.25}", own.name).trim_end_matches('-'));
-    let mut new = App { name, meta, deploy_timeout: own.deploy_timeout, ..App::default() };
-    let (caller, team) = (parent.caller(), &parent.owned.team);
-    let (mut change, app) = match apps::begin_creation(api, &caller, new.clone(), team.clone()).await {
+    match begin_creation(api, parent, new.clone()).await {
         Err(Error::Api(refusal)) if refusal.code == ErrorCode::ObjectExists => {
-            new.name = format!("{}-{:.4}", new.name, Uuid::new_v4().to_string());
-            apps::begin_creation(api, &caller, new, team.clone()).await?
+            new.name = with_random_suffix(&new.name);
+            begin_creation(api, parent, new).await
         }
-        created => created?,
-    };
+        created => created,
+    }
+}
+
+pub(crate) fn with_random_suffix(name: &str) -> String {
+    format!("{name}-{:.4}", Uuid::new_v4().to_string())
+}
+
+/// Returns a new app that is built and started like the original.
+pub(crate) fn modelled_on(original: &App, name: String, is_fork: bool) -> App {
+    let mut meta = original.meta.clone();
+    meta.retain(|key, _| INHERITED_META.iter().any(|start| key.starts_with(start)));
+    if is_fork {
+        meta.insert(UNTRUSTED_CODE.to_owned(), "true".to_owned());
+    }
+    App { name, meta, deploy_timeout: original.deploy_timeout, ..App::default() }
+}
+
+pub(crate) async fn begin_creation(api: &ApiState, parent: &Parent, mut new: App) -> Result<(Change, App)> {
+    let (own, team) = (&parent.owned.app, &parent.owned.team);
+    new.meta.insert(preview::PARENT.to_owned(), own.id.clone());
+    let (mut change, app) = apps::begin_creation(api, &parent.caller(), new, team.clone()).await?;
 
     record(change.sql(), &app, team, format!("Create the app for the previews of {}", own.name)).await?;
     Ok((change, app))
 }
 
-/// Adds the routes of a preview, and returns its address.
-pub(crate) async fn add_routes(
-    api: &ApiState,
-    change: &mut Change,
-    parent: &Parent,
-    app: &App,
-    is_fork: bool,
-) -> Result<String> {
-    let mut domains = vec![(&api.config.default_route_domain, api.config.auto_tls)];
-    if !parent.settings.domain.is_empty() && parent.settings.domain != api.config.default_route_domain && !is_fork {
-        domains.push((&parent.settings.domain, true));
-    }
-
-    let has_acme = store::acme::config(change.sql()).await?.object.enabled;
-    let restrictions = restrictions(change.sql(), parent).await?;
-    let mut url = String::new();
-    for (below, wants_certificate) in domains {
-        let domain = format!("{}.{below}", app.name);
-        let is_managed = has_acme && wants_certificate;
-        url = format!("{}://{domain}/", if is_managed { "https" } else { "http" });
-
-        for (path, policy) in &restrictions {
-            let service = format!("{}-web", app.service_prefix());
-            let mut route = Route { domain: domain.clone(), path: path.clone(), service, ..Route::default() };
-            if is_managed && path == "/" {
-                route.managed_certificate_domain.clone_from(&domain);
-            }
-            let route = routes::insert(api, change, Some(&parent.caller()), app, route, Some(true)).await?;
-            routes::set_policy(change, app, &route, policy.clone()).await?;
+/// Lets a child trust the git servers that its parent has seen.
+pub(crate) async fn copy_host_keys(sql: &mut PgConnection, parent: &Parent, children: &[AppUuid]) -> Result<()> {
+    let mut keys = BTreeMap::new();
+    for original in parent.apps() {
+        for key in store::host_key::of_app(sql, original.id).await? {
+            keys.entry((key.host.clone(), key.algorithm.clone())).or_insert(key);
         }
     }
-    Ok(url)
-}
 
-/// Returns `/` and each restricted path of the parent, with its users and networks. The preview of a private app is private too.
-async fn restrictions(sql: &mut PgConnection, parent: &Parent) -> Result<BTreeMap<String, RoutePolicy>> {
-    let reference = routes::parent_ref(&parent.owned.app);
-    let mut policies = store::route_policy::list(sql, Some(&reference), None).await?;
-    let mut by_path = BTreeMap::from([("/".to_owned(), RoutePolicy::default())]);
-    for route in store::route::list(sql, Some(&reference)).await? {
-        let RoutePolicy { users, allowed_networks, .. } = policies.remove(&route.id).unwrap_or_default();
-        if !users.is_empty() || !allowed_networks.is_empty() {
-            by_path.insert(route.path, RoutePolicy { users, allowed_networks, ..RoutePolicy::default() });
+    for child in children {
+        for key in keys.values() {
+            store::host_key::insert(sql, *child, key).await?;
         }
     }
-    Ok(by_path)
+    Ok(())
 }
 
-/// Takes the next step towards deleting an app with its data. Call it until the app is gone.
-pub(crate) async fn purge(api: &ApiState, id: AppUuid) -> Result<()> {
+/// Takes the next step towards deleting apps with their data. Call it until all of them are gone.
+///
+/// They go one by one. Of two apps that go together, each would leave a shared database to the other.
+pub(crate) async fn purge(api: &ApiState, ids: &[AppUuid]) -> Result<()> {
     let mut change = api.change().await?;
-    let Some(owned) = store::access::get_all(change.sql(), &[id]).await?.pop() else { return Ok(()) };
-    if store::app::is_being_deleted(change.sql(), id).await? {
-        return Ok(());
-    }
-
-    // Work that goes on could add a database or an image that the deletion has not seen.
-    let mut is_busy = cancel_builds(change.sql(), id).await?;
-    for operation in flynn_operations::of_app(change.sql(), id.0).await? {
-        is_busy |= !operation.state.has_ended();
-        if operation.can_cancel {
-            let cancelled =
-                flynn_operations::cancel(change.sql(), id.0, store::parse_uuid(&operation.id)?, AUTHOR).await;
-            cancelled.map_err(flynn_core::operations::request_error)?;
-        }
+    let remaining = store::access::get_all(change.sql(), ids).await?;
+    let mut is_busy = false;
+    for owned in &remaining {
+        is_busy |=
+            store::app::is_being_deleted(change.sql(), owned.id).await? || cancel_work(change.sql(), owned.id).await?;
     }
     change.commit().await?;
 
-    if !is_busy {
+    if let Some(owned) = remaining.first().filter(|_| !is_busy) {
+        remove_path_routes(api, &remaining).await?;
         deleted::delete_app(api, PlatformGuard::ENFORCED, &owned.app, Deletion::Purge).await?;
         record(&mut *api.sql().await?, &owned.app, &owned.team, "Delete the app with its data".to_owned()).await?;
     }
     Ok(())
+}
+
+/// The route of a domain cannot be deleted while another app has a path on that domain.
+async fn remove_path_routes(api: &ApiState, apps: &[OwnedApp]) -> Result<()> {
+    let mut change = api.change().await?;
+    store::route::lock_all(change.sql()).await?;
+    for owned in apps {
+        let own = store::route::list(change.sql(), Some(&routes::parent_ref(&owned.app))).await?;
+        for route in own.iter().filter(|route| route.kind == RouteKind::Http && route.path != "/") {
+            store::route::delete(change.sql(), route.kind, store::parse_uuid(&route.id)?).await?;
+            change.emit(routes::event(EventType::RouteDeletion, route));
+        }
+    }
+    change.commit().await
+}
+
+/// Returns whether some work still goes on. That could add a database or an image that the deletion has not seen.
+async fn cancel_work(sql: &mut PgConnection, id: AppUuid) -> Result<bool> {
+    let mut is_busy = cancel_builds(sql, id).await?;
+    for operation in flynn_operations::of_app(sql, id.0).await? {
+        is_busy |= !operation.state.has_ended();
+        if operation.can_cancel {
+            let cancelled = flynn_operations::cancel(sql, id.0, store::parse_uuid(&operation.id)?, AUTHOR).await;
+            cancelled.map_err(flynn_core::operations::request_error)?;
+        }
+    }
+    Ok(is_busy)
 }
 
 /// Lets a preview that somebody has kept behave like any other app. Does nothing for a deleted one.

@@ -1,4 +1,4 @@
-//! Gives pull requests and branches temporary apps.
+//! Runs pull requests and branches as temporary apps or projects.
 //!
 //! ```text
 //! webhook or person ─► row in `previews` ─► task: app ─► operation: databases, variables ─► build ─► status at the provider
@@ -12,6 +12,9 @@
 //! A preview and a seed are ordinary apps of their parent's team. Having ids of their own, they share no database, link, short name
 //! or build cache with the parent. They count towards the team's quota.
 //!
+//! The parent is always an app. If its code comes from the branch that its project follows, each preview is a whole project, which
+//! begins with the copy of that one app and its databases. In place of a build, each commit then gets a plan and an apply.
+//!
 //! **Invariant:** a commit from a fork is built only by the id that a person has approved, and gets none of the parent's variables.
 //! **Invariant:** the settings and the masking command come from the parent, never from the pull request.
 //! **Invariant:** no preview copies a seed before its masking command has succeeded, and that command cannot reach the parent's data.
@@ -21,7 +24,12 @@
 mod api;
 mod child;
 mod lifecycle;
+mod origin;
 mod parent;
+mod project;
+mod project_plan;
+mod removal;
+mod routes;
 mod seeds;
 mod set_up;
 mod status;
@@ -30,5 +38,9 @@ mod task;
 mod variables;
 
 pub use api::endpoints;
-pub use set_up::kind;
 pub use task::task;
+
+/// Returns the kinds of operations that previews start.
+pub fn kinds(api: &flynn_core::ApiState) -> [std::sync::Arc<dyn flynn_operations::Kind>; 2] {
+    [set_up::kind(api), project_plan::kind(api)]
+}

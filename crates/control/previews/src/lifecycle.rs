@@ -1,62 +1,25 @@
-//! Takes one preview from its request to a running app, one step in each pass.
+//! Takes one preview from its request to a running app or project, one step in each pass.
 
 use chrono::Utc;
 use flynn_core::ApiState;
+use flynn_core::operations::request_error;
 use flynn_core::schedule_times::Times;
+use flynn_projects::StoredProject;
 use flynn_store::{self as store, AppUuid, HasUuid as _, Result};
 use flynn_types::controller::Schedule;
 use flynn_types::preview::PreviewState;
 use flynn_types::source::{BuildState, Source, SourceKind};
 use uuid::Uuid;
 
-use crate::child;
 use crate::parent::Parent;
+use crate::project::{self, NewApp};
+use crate::routes::Routes;
 use crate::seeds::Seeds;
 use crate::set_up::{self, Notes};
 use crate::table::{Progress, StoredPreview};
+use crate::{child, project_plan};
 
-/// Closes a preview whose time is over, and purges the app of a closed one. Returns whether the preview is still wanted.
-pub(crate) async fn remove_if_over(
-    api: &ApiState,
-    parent: Option<&Parent>,
-    preview: &mut StoredPreview,
-) -> Result<bool> {
-    // People keep a preview's app by protecting it, or by moving it to another team.
-    let mut is_lost = false;
-    if let Some(id) = preview.app_id {
-        let owned = store::access::get_all(&mut *api.sql().await?, &[id]).await?.pop();
-        is_lost = owned.is_none_or(|owned| owned.is_protected || owned.team != preview.team);
-    }
-
-    // A request that is opened again during the deletion gets a new app afterwards.
-    if preview.progress.state != PreviewState::Deleting {
-        let is_valid = parent.is_some_and(|parent| {
-            let has_same_origin =
-                parent.owned.team == preview.team && parent.connection.settings.url == preview.git_url;
-            has_same_origin && preview.expires_at(&parent.settings) > Utc::now()
-        });
-        if is_valid && !is_lost && !preview.is_closed {
-            return Ok(true);
-        }
-        if !preview.close(&mut *api.sql().await?).await? {
-            return Ok(false);
-        }
-        preview.progress.state = PreviewState::Deleting;
-        preview.save(&mut *api.sql().await?).await?;
-    }
-
-    match preview.app_id {
-        Some(id) if !is_lost => child::purge(api, id).await?,
-        _ => {
-            if let Some(id) = preview.app_id.take() {
-                child::make_ordinary(api, id).await?;
-            }
-            preview.progress = Progress::default();
-            preview.save(&mut *api.sql().await?).await?;
-        }
-    }
-    Ok(false)
-}
+const READING_FILES: &str = "the project's files are being read";
 
 /// A preview that is wanted.
 pub(crate) struct Lifecycle<'a> {
@@ -75,6 +38,7 @@ impl Lifecycle<'_> {
         if progress.version != self.preview.version {
             progress.version = self.preview.version;
             progress.build_id = None;
+            progress.plan_id = None;
         } else if matches!(progress.state, PreviewState::Ready | PreviewState::Failed) {
             return Ok(self.preview);
         }
@@ -119,13 +83,38 @@ impl Lifecycle<'_> {
     }
 
     async fn take_next_step(&mut self) -> Result<()> {
-        let Progress { operation_id, is_set_up, build_id, .. } = self.preview.progress;
-        match (self.preview.app_id.zip(operation_id), build_id) {
-            (None, _) => self.begin_set_up().await,
-            (Some((app_id, id)), _) if !is_set_up => self.watch_set_up(app_id, id).await,
-            (Some((app_id, _)), None) => self.begin_build(app_id).await,
-            (Some((app_id, _)), Some(id)) => self.watch_build(app_id, id).await,
+        let Progress { operation_id, is_set_up, build_id, project_id, plan_id, .. } = self.preview.progress;
+        let Some((app_id, operation_id)) = self.preview.app_id.zip(operation_id) else {
+            return self.begin_set_up().await;
+        };
+        if !is_set_up {
+            self.watch_set_up(app_id, operation_id).await?;
         }
+        if !self.preview.progress.is_set_up {
+            return Ok(());
+        }
+
+        match (project_id, plan_id, build_id) {
+            (Some(project_id), None, _) => self.begin_apply(app_id, project_id).await,
+            (Some(project_id), Some(id), _) => self.watch_apply(app_id, project_id, id).await,
+            (None, _, None) => self.begin_build(app_id).await,
+            (None, _, Some(id)) => self.watch_build(app_id, id).await,
+        }
+    }
+
+    /// Begins the creation of the parent's copy, and of that copy's project if it needs one.
+    async fn begin_app(&mut self) -> Result<NewApp> {
+        let routes = Routes { api: self.api, parent: self.parent, is_fork: self.preview.request.is_fork };
+        if let Some((original, service)) = &self.parent.origin.project {
+            let name = project::free_name(&mut *self.api.sql().await?, original, &self.preview.name).await?;
+            let mut copy = StoredProject::new(name, self.preview.team.clone());
+            self.preview.progress.project_id = Some(copy.id);
+            return project::begin_app(&routes, original, &mut copy, service).await;
+        }
+
+        let (mut change, app) = child::begin(self.api, self.parent, &self.preview.name, routes.is_fork).await?;
+        let url = routes.add(&mut change, &self.parent.owned.app, &app).await?;
+        Ok(NewApp { change, app, url })
     }
 
     async fn begin_set_up(&mut self) -> Result<()> {
@@ -133,24 +122,19 @@ impl Lifecycle<'_> {
         let (mut change, app_id) = if let Some(app_id) = self.preview.app_id {
             (self.api.change().await?, app_id)
         } else {
-            let (mut change, app) = child::begin(self.api, self.parent, &self.preview.name).await?;
-            self.preview.progress.url =
-                child::add_routes(self.api, &mut change, self.parent, &app, request.is_fork).await?;
+            let NewApp { change, app, url } = self.begin_app().await?;
+            self.preview.progress.url = url;
             self.preview.app_name.clone_from(&app.name);
             (change, app.uuid()?)
         };
 
         let seed = self.seeds.usable().filter(|_| self.parent.gives_data(request.is_fork));
-        let env = [
-            ("FLYNN_PREVIEW", self.preview.name.clone()),
-            ("FLYNN_PREVIEW_URL", self.preview.progress.url.clone()),
-            ("FLYNN_PREVIEW_BRANCH", request.branch),
-        ];
         let notes = Notes {
             parent_id: self.parent.owned.id.0,
             is_fork: request.is_fork,
             data_from: seed.and_then(|seed| seed.app_id).map(|id| id.0),
-            env: env.map(|(name, value)| (name.to_owned(), value)).into(),
+            env: self.preview.own_variables(),
+            is_in_project: self.preview.progress.project_id.is_some(),
             ..Notes::default()
         };
         self.preview.app_id = Some(app_id);
@@ -171,25 +155,62 @@ impl Lifecycle<'_> {
                 self.preview.progress.operation_id = None;
                 self.set(PreviewState::Failed, error);
             }
-            Some(Ok(())) => {
-                self.preview.progress.is_set_up = true;
-                self.begin_build(app_id).await?;
-            }
+            Some(Ok(())) => self.preview.progress.is_set_up = true,
         }
         Ok(())
     }
 
-    /// A pull request is fetched by its commit, because its branch may have moved since the approval.
+    /// A new commit waits for the apply before it, because a database container may not survive the undoing of its first start.
+    async fn begin_apply(&mut self, app_id: AppUuid, project_id: Uuid) -> Result<()> {
+        let mut change = self.api.change().await?;
+        for object in [self.preview.id, project_id] {
+            if flynn_operations::holder_of(change.sql(), object).await?.is_some() {
+                self.set(PreviewState::Building, "an earlier commit is still being applied".to_owned());
+                return Ok(());
+            }
+        }
+
+        let project = StoredProject::get(change.sql(), project_id).await?;
+        let id = project_plan::start(change.sql(), self.parent, &self.preview, app_id, &project).await?;
+        self.preview.progress.plan_id = Some(id);
+        self.preview.progress.earlier_apply = project.operation;
+        self.set(PreviewState::Building, READING_FILES.to_owned());
+        self.preview.save(change.sql()).await?;
+        change.commit().await?;
+
+        self.api.wakeups.operations.wake();
+        Ok(())
+    }
+
+    async fn watch_apply(&mut self, app_id: AppUuid, project_id: Uuid, plan_id: Uuid) -> Result<()> {
+        let sql = &mut *self.api.sql().await?;
+        let mut outcome = set_up::outcome(sql, app_id, plan_id).await?;
+        let mut activity = READING_FILES.to_owned();
+
+        let project = StoredProject::get(sql, project_id).await?;
+        let own_apply = project.operation.filter(|_| project.operation != self.preview.progress.earlier_apply);
+        if let Some((owner, id)) = own_apply {
+            outcome = set_up::outcome(sql, AppUuid(owner), id).await?;
+            activity = format!("`flynn project wait {}` follows the apply", project.name);
+        }
+
+        let warning = flynn_operations::find(sql, app_id.0, plan_id).await.map_err(request_error)?.messages.pop();
+        match (outcome, warning) {
+            (None, _) => self.set(PreviewState::Building, activity),
+            (Some(Ok(())), warning) => self.set(PreviewState::Ready, warning.unwrap_or_default()),
+            (Some(Err(error)), Some(warning)) => self.set(PreviewState::Failed, format!("{warning}, and {error}")),
+            (Some(Err(error)), None) => self.set(PreviewState::Failed, error),
+        }
+        Ok(())
+    }
+
     async fn begin_build(&mut self, app_id: AppUuid) -> Result<()> {
         let request = &self.preview.request;
-        let branch =
-            if request.number.is_some() { request.commit.clone() } else { format!("refs/heads/{}", request.branch) };
+        let branch = self.preview.reference();
         let source = Source { kind: SourceKind::Git, location: self.preview.git_url.clone(), branch };
 
         let mut change = self.api.change().await?;
-        for key in store::host_key::of_app(change.sql(), self.parent.owned.id).await? {
-            store::host_key::insert(change.sql(), app_id, &key).await?;
-        }
+        child::copy_host_keys(change.sql(), self.parent, &[app_id]).await?;
         child::cancel_builds(change.sql(), app_id).await?;
         let build = flynn_builds::enqueue(&mut change, app_id, &source, &request.author).await?;
 

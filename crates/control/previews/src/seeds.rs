@@ -123,7 +123,7 @@ async fn discard(api: &ApiState, parent: AppUuid, seed: &mut StoredSeed, app_id:
         seed.error = "the seed was discarded".to_owned();
         seed.save(&mut *api.sql().await?, parent).await?;
     }
-    child::purge(api, app_id).await
+    child::purge(api, &[app_id]).await
 }
 
 async fn begin(api: &ApiState, parent: &Parent) -> Result<()> {
@@ -133,7 +133,7 @@ async fn begin(api: &ApiState, parent: &Parent) -> Result<()> {
         mask: parent.settings.mask.clone(),
         ..StoredSeed::default()
     };
-    let (mut change, app) = match child::begin(api, parent, &format!("seed-{:.4}", seed.id.to_string())).await {
+    let (mut change, app) = match child::begin(api, parent, &format!("seed-{:.4}", seed.id.to_string()), false).await {
         Err(Error::Api(refusal)) if !refusal.retry => {
             seed.error = refusal.message;
             return seed.save(&mut *api.sql().await?, parent.owned.id).await;

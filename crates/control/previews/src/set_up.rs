@@ -13,10 +13,11 @@ use flynn_core::operations::{request_error, run_step};
 use flynn_core::{ApiState, releases, resources};
 use flynn_operations::{Attempt, Kind, NewOperation, StepError};
 use flynn_store::{self as store, AppUuid, HasUuid as _, Result, invalid};
-use flynn_types::controller::{App, ProcessType, Release, ResourceAttachment, ResourceReq};
+use flynn_types::controller::{App, Release, ResourceAttachment, ResourceReq};
 use flynn_types::engine::ResourceOptions;
 use flynn_types::init::FAIL_IF_STOPPED;
 use flynn_types::operation::OperationState;
+use flynn_types::project::BORROWED_VOLUMES;
 use serde::{Deserialize, Serialize};
 use sqlx::PgConnection;
 use uuid::Uuid;
@@ -39,6 +40,8 @@ pub(crate) struct Notes {
     pub(crate) parent_id: Uuid,
     pub(crate) is_seed: bool,
     pub(crate) is_fork: bool,
+    /// The apply of a project makes the app's releases.
+    pub(crate) is_in_project: bool,
     /// The app whose databases are copied: the parent for a seed, and a seed for a preview.
     pub(crate) data_from: Option<Uuid>,
     /// The variables that tell a preview about itself.
@@ -49,7 +52,8 @@ pub(crate) struct Notes {
 
 /// Returns the operation's id.
 pub(crate) async fn start(sql: &mut PgConnection, app_id: AppUuid, notes: &Notes) -> Result<Uuid> {
-    let mut steps = vec![(DATABASES_STEP, "Create the databases"), (RELEASE_STEP, "Set the variables")];
+    let mut steps = vec![(DATABASES_STEP, "Create the databases")];
+    steps.extend((!notes.is_in_project).then_some((RELEASE_STEP, "Set the variables")));
     steps.extend((!notes.mask.is_empty()).then_some((MASK_STEP, "Mask the data")));
     let new = NewOperation {
         kind: KIND,
@@ -73,7 +77,7 @@ pub(crate) async fn outcome(sql: &mut PgConnection, app_id: AppUuid, id: Uuid) -
     })
 }
 
-pub fn kind(api: &ApiState) -> Arc<dyn Kind> {
+pub(crate) fn kind(api: &ApiState) -> Arc<dyn Kind> {
     Arc::new(SetUp(api.clone()))
 }
 
@@ -89,10 +93,8 @@ impl Kind for SetUp {
         let notes: Notes = attempt.data()?;
         let work = Box::pin(async {
             let api = &self.0;
-            let parent = Parent::load(&mut *api.sql().await?, AppUuid(notes.parent_id)).await?;
             let child = store::access::find(&mut *api.sql().await?, &attempt.app_id.to_string()).await?;
-            let parent = parent.filter(|parent| parent.owned.team == child.team && parent.missing_consent().is_none());
-            let parent = parent.ok_or_else(|| invalid("", "the app no longer has previews"))?;
+            let parent = Parent::load_for_child(&mut *api.sql().await?, AppUuid(notes.parent_id), &child.team).await?;
 
             let mut step = Step { api, attempt, notes, parent, app: child.app };
             match attempt.step.as_str() {
@@ -207,8 +209,9 @@ impl Step<'_> {
         let env = variables::inherited(&settings, &deployed.env, &databases, self.notes.is_fork);
         let mut release = Release { env, ..Release::default() };
         release.env.extend(self.notes.env.clone());
+        release.processes.extend(variables::builder(&settings, &deployed, self.notes.is_fork));
         for (kind, process) in deployed.processes {
-            release.processes.insert(kind, ProcessType { resources: process.resources, ..ProcessType::default() });
+            release.processes.entry(kind).or_default().resources = process.resources;
         }
 
         if self.notes.is_seed {
@@ -216,6 +219,7 @@ impl Step<'_> {
             release.env.insert(FAIL_IF_STOPPED.to_owned(), "true".to_owned());
             release.artifact_ids = deployed.artifact_ids;
             release.meta = deployed.meta;
+            release.meta.remove(BORROWED_VOLUMES);
         } else {
             for (_, mount) in store::volume_mount::of_apps(change.sql(), &[self.parent.owned.id]).await? {
                 store::volume_mount::upsert(change.sql(), app.uuid()?, &mount).await?;

@@ -34,7 +34,7 @@ impl<'a> Reporter<'a> {
 
     /// Sends the preview's state unless the provider has it. After a failure, the other previews wait for the next pass.
     pub(crate) async fn report(&mut self, preview: &mut StoredPreview) {
-        if self.has_failed || self.parent.connection.status_url.is_empty() || preview.request.number.is_none() {
+        if self.has_failed || self.parent.origin.status_url.is_empty() || preview.request.number.is_none() {
             return;
         }
 
@@ -54,9 +54,9 @@ impl<'a> Reporter<'a> {
     }
 
     async fn send(&self, preview: &StoredPreview) -> Result<(), String> {
-        let connection = &self.parent.connection;
+        let origin = &self.parent.origin;
         let provider = preview.request.provider.as_str();
-        let repository = web_address(&connection.status_url).ok_or("the repository's address is invalid")?;
+        let repository = web_address(&origin.status_url).ok_or("the repository's address is invalid")?;
         let state = match preview.progress.state {
             PreviewState::Ready => "success",
             PreviewState::Failed if provider == "GitLab" => "failed",
@@ -79,7 +79,7 @@ impl<'a> Reporter<'a> {
 
         let request = Request::post(endpoint(provider, &repository, &preview.request.commit))
             .header(header::CONTENT_TYPE, "application/json")
-            .header(header::AUTHORIZATION, format!("Bearer {}", connection.status_token.expose()));
+            .header(header::AUTHORIZATION, format!("Bearer {}", origin.status_token.expose()));
         let request = request.body(body.to_string().into()).map_err(|err| err.to_string())?;
         let client = Client::with_egress("", &flynn_notifications::team_egress(self.api).await?);
         match client.open_as_is(request).await.map_err(|err| with_causes(&err))?.status() {
@@ -94,7 +94,7 @@ impl<'a> Reporter<'a> {
 
     /// Until the preview runs, the link leads to the dashboard.
     async fn link(&self, preview: &StoredPreview) -> flynn_store::Result<Option<String>> {
-        if preview.progress.state == PreviewState::Ready {
+        if preview.progress.state == PreviewState::Ready && !preview.progress.url.is_empty() {
             return Ok(Some(preview.progress.url.clone()));
         }
         let domain = dashboard::preferred(self.api, &mut *self.api.sql().await?).await?;

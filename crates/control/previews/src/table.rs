@@ -1,5 +1,7 @@
 //! The rows of previews and seeds.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_store::preview::Request;
 use flynn_store::{AppUuid, Columns as _, Result, all};
@@ -37,6 +39,12 @@ pub(crate) struct Progress {
     pub(crate) operation_id: Option<Uuid>,
     pub(crate) is_set_up: bool,
     pub(crate) build_id: Option<Uuid>,
+    /// The project that the preview's app belongs to. Other crates read this key.
+    pub(crate) project_id: Option<Uuid>,
+    /// The operation that plans that project for the present version.
+    pub(crate) plan_id: Option<Uuid>,
+    /// The project's newest apply before that plan. It stays the newest if the commit changes nothing.
+    pub(crate) earlier_apply: Option<(Uuid, Uuid)>,
     /// The commit and the state that were last sent to the provider.
     pub(crate) reported: String,
     pub(crate) reported_at: DateTime<Utc>,
@@ -58,6 +66,24 @@ pub(crate) struct StoredSeed {
 }
 
 impl StoredPreview {
+    /// A pull request is fetched by its commit, because its branch may have moved since the approval.
+    pub(crate) fn reference(&self) -> String {
+        match self.request.number {
+            Some(_) => self.request.commit.clone(),
+            None => format!("refs/heads/{}", self.request.branch),
+        }
+    }
+
+    /// Returns the variables that tell the preview about itself.
+    pub(crate) fn own_variables(&self) -> BTreeMap<String, String> {
+        let env = [
+            ("FLYNN_PREVIEW", &self.name),
+            ("FLYNN_PREVIEW_URL", &self.progress.url),
+            ("FLYNN_PREVIEW_BRANCH", &self.request.branch),
+        ];
+        env.map(|(name, value)| (name.to_owned(), value.clone())).into()
+    }
+
     pub(crate) fn expires_at(&self, settings: &PreviewSettings) -> DateTime<Utc> {
         self.requested_at + TimeDelta::days(settings.days.into())
     }
@@ -113,7 +139,8 @@ pub(crate) async fn parents(sql: &mut PgConnection) -> Result<Vec<AppUuid>> {
         "WITH forgotten AS (DELETE FROM previews WHERE is_closed AND app_id IS NULL AND requested_at < now() - interval '3 days')
          SELECT parent_id FROM previews WHERE NOT is_closed OR app_id IS NOT NULL
          UNION SELECT parent_id FROM preview_seeds
-         UNION SELECT app_id FROM repositories JOIN apps USING (app_id) WHERE deleted_at IS NULL AND meta ? $1",
+         UNION SELECT app_id FROM apps WHERE deleted_at IS NULL AND meta ? $1
+           AND app_id IN (SELECT app_id FROM repositories UNION SELECT id FROM project_apps)",
     );
     Ok(select.bind(preview::SETTINGS).fetch_all(sql).await?)
 }

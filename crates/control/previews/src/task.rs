@@ -8,8 +8,9 @@ use flynn_store::{AppUuid, Error, Result};
 use flynn_types::preview::PreviewState;
 use futures_util::StreamExt as _;
 
-use crate::lifecycle::{Lifecycle, remove_if_over};
+use crate::lifecycle::Lifecycle;
 use crate::parent::Parent;
+use crate::removal::remove_if_over;
 use crate::seeds::{self, Seeds};
 use crate::status;
 use crate::table::{self, StoredPreview};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use flynn_types::controller::ResourceAttachment;
+use flynn_next_release::BUILDER;
+use flynn_oci::AUTH_CONFIG;
+use flynn_types::controller::{ProcessType, Release, ResourceAttachment};
 use flynn_types::preview::{PreviewSettings, VARIABLE_PREFIX};
 
 type Env = BTreeMap<String, String>;
@@ -12,6 +14,7 @@ const STACK_VARIABLES: [&str; 2] = ["FLYNN_STACK", "FLYNN_STACK_PARTS"];
 /// A shorter password of an outside provider could be a part of any value by chance.
 const MIN_PASSWORD_LEN: usize = 8;
 
+/// Returns the variables for an app that has no file to say how it is built.
 pub(crate) fn inherited(
     settings: &PreviewSettings,
     parent: &Env,
@@ -19,8 +22,20 @@ pub(crate) fn inherited(
     is_fork: bool,
 ) -> Env {
     let mut env = parent.clone();
-    env.retain(|name, _| STACK_VARIABLES.contains(&name.as_str()) || (!is_fork && settings.inherit.contains(name)));
-    for (name, value) in parent.iter().filter(|_| !is_fork) {
+    env.retain(|name, _| STACK_VARIABLES.contains(&name.as_str()));
+    env.extend(named(settings, parent, databases, is_fork));
+    env
+}
+
+/// Returns the variables that people have named for previews.
+pub(crate) fn named(settings: &PreviewSettings, parent: &Env, databases: &[ResourceAttachment], is_fork: bool) -> Env {
+    if is_fork {
+        return Env::new();
+    }
+
+    let mut env = parent.clone();
+    env.retain(|name, _| settings.inherit.contains(name));
+    for (name, value) in parent {
         if let Some(rest) = name.strip_prefix(VARIABLE_PREFIX).filter(|rest| !rest.is_empty()) {
             env.insert(rest.to_owned(), value.clone());
         }
@@ -38,6 +53,13 @@ pub(crate) fn inherited(
     env
 }
 
+/// Returns the parent's process type for builds. Its logins for registries are a secret like any other.
+pub(crate) fn builder(settings: &PreviewSettings, parent: &Release, is_fork: bool) -> Option<(String, ProcessType)> {
+    let ProcessType { mut env, resources, .. } = parent.processes.get(BUILDER)?.clone();
+    env.retain(|name, _| name == AUTH_CONFIG && settings.inherit.contains(name) && !is_fork);
+    Some((BUILDER.to_owned(), ProcessType { env, resources, ..ProcessType::default() }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,6 +69,18 @@ mod tests {
             .filter_map(|pair| pair.split_once('='))
             .map(|(name, value)| (name.into(), value.into()))
             .collect()
+    }
+
+    #[test]
+    fn the_login_for_private_images_has_to_be_named_and_reaches_no_fork() {
+        let mut parent = Release::default();
+        parent.processes.entry(BUILDER.into()).or_default().env = env("DOCKER_AUTH_CONFIG={}");
+        let naming = PreviewSettings { inherit: [AUTH_CONFIG.into()].into(), ..PreviewSettings::default() };
+        let has_login = |settings, is_fork| !builder(settings, &parent, is_fork).unwrap().1.env.is_empty();
+
+        assert!(has_login(&naming, false));
+        assert!(!has_login(&naming, true));
+        assert!(!has_login(&PreviewSettings::default(), false));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod apply;
 mod fetch;
 mod live;
 mod planning;
+pub mod previews;
 mod publish;
 mod pushes;
 mod start;
@@ -33,6 +34,7 @@ mod templates;
 
 pub use api::endpoints;
 pub use apply::kind;
+pub use table::{Member, StoredBranch, StoredProject};
 
 /// Returns the background tasks of a controller in a cluster.
 pub fn tasks(api: &flynn_core::ApiState) -> Vec<flynn_background::Task> {

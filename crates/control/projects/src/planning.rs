@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_core::auth::Caller;
 use flynn_core::{ApiState, apps};
-use flynn_project_file::slug;
-use flynn_project_plan::{Goal, Work, compare};
+use flynn_project_file::{Reading, slug};
+use flynn_project_plan::{Goal, PreviewRules, Work, compare};
 use flynn_project_types::receiver::Remote;
 use flynn_project_types::{Change, ChangeKind, Notice, Plan, PlanRequest, SourceTree};
 use flynn_store::{self as store, Error, Result, invalid};
@@ -21,7 +21,7 @@ use crate::table::StoredProject;
 use source::Source;
 
 /// Leaves room for the name of a service in a label of DNS.
-const MAX_NAME_LEN: usize = 40;
+pub(crate) const MAX_NAME_LEN: usize = 40;
 const MAX_VARIABLE_BYTES: usize = 512 << 10;
 
 /// A plan, and everything that its apply needs.
@@ -40,6 +40,8 @@ pub(crate) struct Planned {
     pub(crate) template: Option<SourceTree>,
     /// A push alone must not apply this plan.
     pub(crate) needs_a_person: bool,
+    /// Empty unless the project is a preview.
+    pub(crate) missing_variables: Vec<String>,
 }
 
 pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest) -> Result<Planned> {
@@ -56,23 +58,93 @@ pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest)
         name = slug(if reading.description.name.is_empty() { &source.default_name } else { &reading.description.name });
     }
 
-    let mut project = find_project(api, caller, &name, &request.team).await?;
+    let project = find_project(api, caller, &name, &request.team).await?;
     source.variables = variables(&project, request)?;
     source.approved = &project.applied.approved | &request.approve;
-    source.has_tls = api.config.auto_tls && store::acme::config(&mut *api.sql().await?).await?.object.enabled;
-    let mut reading =
-        if request.from_branch { source.read_branch(api, &project).await? } else { source.read(api, &name).await? };
+    source.has_tls = has_tls(api).await?;
+    let mut reading = if request.from_branch {
+        source.read_repository(api, &project, None, &name).await?
+    } else {
+        source.read(api, &name).await?
+    };
+    if request.from_branch {
+        reading.refusals.extend(project.applied.lost_variables(&reading));
+    }
 
-    let plan =
-        Plan { project: name, is_new: project.members.is_empty(), needs: reading.needs.clone(), ..Plan::default() };
+    plan_reading(api, caller, request, project, source, reading).await
+}
+
+/// The code and the variables that the preview of a project should run with.
+pub struct PreviewOrder<'a> {
+    pub parent: &'a StoredProject,
+    /// A commit, or the full name of a branch.
+    pub reference: String,
+    /// The variables of the parent that the files may refer to.
+    pub variables: BTreeMap<String, String>,
+    pub rules: PreviewRules,
+}
+
+/// Plans the files of the parent's repository for another project. No approval is given, so that takes in no existing app.
+pub(crate) async fn plan_preview(
+    api: &ApiState,
+    caller: &Caller,
+    project: StoredProject,
+    order: PreviewOrder<'_>,
+) -> Result<Planned> {
+    let parent = order.parent;
+    let mut request = PlanRequest { env: order.variables, ..PlanRequest::default() };
+    // This variable only chooses which services of a Compose file exist.
+    if let Some((name, value)) = parent.env.get_key_value("COMPOSE_PROFILES") {
+        request.env.entry(name.clone()).or_insert_with(|| value.clone());
+    }
+    let with_value = parent.env.iter().filter(|(_, value)| !value.is_empty());
+
+    let mut source = Source::default();
+    source.variables = variables(&project, &request)?;
+    source.withheld = Some(with_value.map(|(name, _)| name.clone()).collect());
+    source.approved.clone_from(&parent.applied.approved);
+    source.has_tls = has_tls(api).await?;
+    let mut reading = source.read_repository(api, parent, Some(order.reference), &project.name).await?;
+
+    if reading.refusals.is_empty() {
+        let commit = source.remote.as_ref().map_or("", |remote| &remote.reference);
+        let enforced = order.rules.enforce(&mut reading.description, &parent.applied.description, commit);
+        enforced.map_err(|reason| invalid("", reason))?;
+    }
+
+    let withheld = source.withheld.iter().flatten().filter(|name| !reading.variables.contains_key(*name));
+    let missing_variables = withheld.filter(|name| reading.unset.contains(*name)).cloned().collect();
+    let mut planned = plan_reading(api, caller, &request, project, source, reading).await?;
+
+    // The preview stores only its own secrets, so that its next commit lacks a value that the parent has withdrawn.
+    planned.env.retain(|name, _| !request.env.contains_key(name));
+    Ok(Planned { missing_variables, ..planned })
+}
+
+async fn has_tls(api: &ApiState) -> Result<bool> {
+    Ok(api.config.auto_tls && store::acme::config(&mut *api.sql().await?).await?.object.enabled)
+}
+
+/// Compares the files with what the project runs.
+async fn plan_reading(
+    api: &ApiState,
+    caller: &Caller,
+    request: &PlanRequest,
+    mut project: StoredProject,
+    source: Source,
+    mut reading: Reading,
+) -> Result<Planned> {
+    let plan = Plan {
+        project: project.name.clone(),
+        is_new: project.members.is_empty(),
+        needs: reading.needs.clone(),
+        ..Plan::default()
+    };
     let mut planned = Planned { plan, ..Planned::default() };
     if !reading.needs.is_empty() {
         return Ok(planned);
     }
 
-    if request.from_branch {
-        reading.refusals.extend(project.applied.lost_variables(&reading));
-    }
     let sql = &mut *api.sql().await?;
     if reading.refusals.is_empty() {
         checks::all(api, sql, caller, &mut project, &mut reading, &request.approve).await?;
@@ -80,7 +152,8 @@ pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest)
     if reading.refusals.is_empty() {
         let cluster = live::cluster(api, sql, &project).await?;
         match Goal::new(&reading, &source.tree.digests, &cluster) {
-            Ok(goal) => {
+            Ok(mut goal) => {
+                goal.is_preview = source.is_for_preview();
                 let changes = compare(&goal, &project.applied, &cluster, request.pull);
                 let notes: Vec<Notice> =
                     changes.notes.iter().map(|(service, text)| reading.about(service, text)).collect();
@@ -107,6 +180,10 @@ pub(crate) async fn plan(api: &ApiState, caller: &Caller, request: &PlanRequest)
 }
 
 impl Planned {
+    pub(crate) fn check_not_refused(&self) -> Result<()> {
+        self.plan.refusals.first().map_or(Ok(()), |refusal| Err(invalid("", refusal.to_string())))
+    }
+
     fn complete(&mut self, has_new_secrets: bool) {
         let (old, new) = (&self.project.env, &self.env);
         for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
@@ -147,7 +224,7 @@ async fn find_project(api: &ApiState, caller: &Caller, name: &str, team: &str) -
     let sql = &mut *api.sql().await?;
     let Some(project) = StoredProject::find(sql, name).await? else {
         let team = apps::team_for_new_app(sql, caller, team.to_owned()).await?;
-        return Ok(StoredProject { id: uuid::Uuid::new_v4(), name: name.to_owned(), team, ..StoredProject::default() });
+        return Ok(StoredProject::new(name.to_owned(), team));
     };
 
     let taken = ApiError::conflict(format!("the project {name} belongs to others: choose another name with --project"));
@@ -156,7 +233,8 @@ async fn find_project(api: &ApiState, caller: &Caller, name: &str, team: &str) -
         Ok(()) if !team.is_empty() && team != project.team => {
             Err(ApiError::conflict(format!("the project {name} belongs to the team {}", project.team)).into())
         }
-        allowed => allowed.map(|()| project),
+        Ok(()) => project.check_is_no_preview(sql).await.map(|()| project),
+        Err(err) => Err(err),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Creates a plan's project and apps, and starts the operation that does the rest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use flynn_core::auth::Caller;
 use flynn_core::operations::request_error;
@@ -9,7 +9,7 @@ use flynn_database::encryption::encrypt_json;
 use flynn_operations::NewOperation;
 use flynn_project_types::Applied;
 use flynn_project_types::receiver::{CodeOrder, Remote};
-use flynn_store::{self as store, HasUuid as _, Result, draft, invalid};
+use flynn_store::{HasUuid as _, Result, draft, invalid};
 use flynn_types::controller::App;
 use flynn_types::error::ApiError;
 use sqlx::PgConnection;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::apply::{self, AppNotes, Notes, Order};
 use crate::planning::Planned;
-use crate::table::{self, Member, StoredProject};
+use crate::table::{self, StoredProject};
 use crate::templates;
 
 pub(crate) async fn apply(
@@ -26,15 +26,15 @@ pub(crate) async fn apply(
     mut planned: Planned,
     uploads: &BTreeMap<String, String>,
 ) -> Result<Applied> {
-    if let Some(refusal) = planned.plan.refusals.first() {
-        return Err(invalid("", refusal.to_string()));
-    }
+    planned.check_not_refused()?;
     if !planned.plan.needs.is_empty() {
         return Err(invalid("", "the request lacks files that its plan needs"));
     }
     planned.project.check_idle(&mut *api.sql().await?).await?;
     let (builds, apps) = share_builds(&mut *api.sql().await?, caller, &planned, uploads).await?;
-    add_members(api, caller, &mut planned).await?;
+    if !planned.goal.is_preview {
+        add_members(api, caller, &mut planned).await?;
+    }
 
     let Planned { project, goal, env, remote, .. } = planned;
     let mut change = api.change().await?;
@@ -186,16 +186,7 @@ async fn add_member(
         None => apps::begin_creation(api, caller, new, project.team.clone()).await?,
     };
 
-    let owned = store::access::get(change.sql(), app.uuid()?).await?;
-    audit::concerns_app(&owned, false);
-    let insert = sqlx::query("INSERT INTO projects (id, name, team) VALUES ($1, $2, $3) ON CONFLICT (id) DO NOTHING");
-    insert.bind(project.id).bind(&project.name).bind(&project.team).execute(change.sql()).await?;
-    let insert = sqlx::query(
-        "INSERT INTO project_apps VALUES ($1, $2, $3) ON CONFLICT (project_id, service) DO UPDATE SET id = $1, short_names = '{}'",
-    );
-    insert.bind(owned.id).bind(project.id).bind(service).execute(change.sql()).await?;
-    change.commit().await?;
-
-    project.members.insert(service.to_owned(), Member { owned, short_names: BTreeSet::new() });
-    Ok(())
+    project.add_member(change.sql(), service, app.uuid()?).await?;
+    audit::concerns_app(&project.member(service)?.owned, false);
+    change.commit().await
 }

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use flynn_core::audit;
 use flynn_core::auth::Caller;
 use flynn_database::encryption::{decrypt_json, encrypt_json};
+use flynn_project_file::AppSpec;
 use flynn_project_plan::Goal;
 use flynn_store::access::OwnedApp;
 use flynn_store::{self as store, AppUuid, Error, Result};
 use flynn_types::access::{Action, Role};
 use flynn_types::error::ApiError;
+use flynn_types::preview::PreviewSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,37 +21,57 @@ use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
 #[derive(Default)]
-pub(crate) struct StoredProject {
-    pub(crate) id: Uuid,
-    pub(crate) name: String,
+pub struct StoredProject {
+    pub id: Uuid,
+    pub name: String,
     pub(crate) team: String,
-    pub(crate) env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, String>,
     pub(crate) applied: Goal,
     /// The app and the id of the newest apply.
-    pub(crate) operation: Option<(Uuid, Uuid)>,
-    pub(crate) branch: Option<StoredBranch>,
+    pub operation: Option<(Uuid, Uuid)>,
+    pub branch: Option<StoredBranch>,
     pub(crate) last_push: String,
     /// By their names in the file. A project without members counts as deleted, but returns with an undeleted app.
-    pub(crate) members: BTreeMap<String, Member>,
+    pub members: BTreeMap<String, Member>,
 }
 
-pub(crate) struct Member {
-    pub(crate) owned: OwnedApp,
+pub struct Member {
+    pub owned: OwnedApp,
     pub(crate) short_names: BTreeSet<String>,
 }
 
-/// The keyring knows the last two fields by their names, and encrypts them.
+/// The keyring knows the last three fields by their names, and encrypts them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct StoredBranch {
-    pub(crate) url: String,
+pub struct StoredBranch {
+    pub url: String,
     pub(crate) branch: String,
     pub(crate) files: Vec<String>,
     /// Only a branch that an admin has chosen may deploy protected apps.
-    pub(crate) is_from_admin: bool,
+    pub is_from_admin: bool,
+    /// The settings for previews that an admin has last set, and the service that has them.
+    pub approved_previews: Option<(String, PreviewSettings)>,
+    /// The repository's web address, at which previews show their states.
+    pub status_url: String,
     pub(crate) deploy_key: String,
     pub(crate) private_key: String,
     pub(crate) signing_key: String,
+    /// Stored under a name that the keyrings of earlier versions encrypt too.
+    #[serde(rename = "account_key")]
+    pub status_token: String,
+}
+
+impl StoredBranch {
+    pub async fn lock(sql: &mut PgConnection, project_id: Uuid) -> Result<Option<Self>> {
+        let select = sqlx::query("SELECT branch FROM projects WHERE id = $1 FOR UPDATE");
+        Ok(decrypt_json(&select.bind(project_id).fetch_one(sql).await?, "branch")?)
+    }
+
+    pub async fn save(&self, sql: &mut PgConnection, project_id: Uuid) -> Result<()> {
+        let update = sqlx::query("UPDATE projects SET branch = $2 WHERE id = $1");
+        update.bind(project_id).bind(encrypt_json("branch", self)).execute(sql).await?;
+        Ok(())
+    }
 }
 
 /// Encrypts a whole document, as the one variable of an environment. Its commands and files may hold secrets too.
@@ -65,14 +87,19 @@ pub(crate) fn unseal<T: DeserializeOwned + Default>(row: &PgRow, column: &str) -
 }
 
 impl StoredProject {
-    pub(crate) async fn find(sql: &mut PgConnection, name: &str) -> Result<Option<Self>> {
+    /// Returns a project that is stored with its first member.
+    pub fn new(name: String, team: String) -> Self {
+        Self { id: Uuid::new_v4(), name, team, ..Self::default() }
+    }
+
+    pub async fn find(sql: &mut PgConnection, name: &str) -> Result<Option<Self>> {
         match sqlx::query("SELECT * FROM projects WHERE name = $1").bind(name).fetch_optional(&mut *sql).await? {
             Some(row) => Self::load(sql, row).await.map(Some),
             None => Ok(None),
         }
     }
 
-    pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Self> {
+    pub async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Self> {
         let row = sqlx::query("SELECT * FROM projects WHERE id = $1").bind(id).fetch_optional(&mut *sql).await?;
         Self::load(sql, row.ok_or(Error::NotFound)?).await
     }
@@ -115,7 +142,7 @@ impl StoredProject {
         })
     }
 
-    pub(crate) async fn require(&self, sql: &mut PgConnection, caller: &Caller, action: Action) -> Result<()> {
+    pub async fn require(&self, sql: &mut PgConnection, caller: &Caller, action: Action) -> Result<()> {
         for member in self.members.values() {
             caller.require_on(sql, action, &member.owned).await?;
         }
@@ -133,8 +160,45 @@ impl StoredProject {
         caller.require_in_team(sql, Role::Developer, &self.team).await
     }
 
-    pub(crate) fn member(&self, service: &str) -> Result<&Member> {
+    pub fn member(&self, service: &str) -> Result<&Member> {
         Ok(self.members.get(service).ok_or_else(|| ApiError::conflict(format!("the app of {service} was deleted")))?)
+    }
+
+    pub async fn add_member(&mut self, sql: &mut PgConnection, service: &str, app_id: AppUuid) -> Result<()> {
+        let insert =
+            sqlx::query("INSERT INTO projects (id, name, team) VALUES ($1, $2, $3) ON CONFLICT (id) DO NOTHING");
+        insert.bind(self.id).bind(&self.name).bind(&self.team).execute(&mut *sql).await?;
+        let insert = sqlx::query(
+            "INSERT INTO project_apps VALUES ($1, $2, $3) ON CONFLICT (project_id, service) DO UPDATE SET id = $1, short_names = '{}'",
+        );
+        insert.bind(app_id).bind(self.id).bind(service).execute(&mut *sql).await?;
+
+        let owned = store::access::get(sql, app_id).await?;
+        self.members.insert(service.to_owned(), Member { owned, short_names: BTreeSet::new() });
+        Ok(())
+    }
+
+    pub(crate) fn has_code_for(&self, service: &str) -> bool {
+        self.applied.description.apps.get(service).is_some_and(AppSpec::has_source)
+    }
+
+    /// Returns the apps whose previews come from the project's repository, by their names in the file.
+    pub async fn preview_parents(&self, sql: &mut PgConnection) -> Result<BTreeMap<&str, &OwnedApp>> {
+        let mut parents = BTreeMap::new();
+        for (service, Member { owned, .. }) in &self.members {
+            let is_on = self.has_code_for(service) && PreviewSettings::of(&owned.app.meta).is_some();
+            if is_on && store::repository::of_app(sql, owned.id).await?.is_none() {
+                parents.insert(service.as_str(), owned);
+            }
+        }
+        Ok(parents)
+    }
+
+    /// All apps of a preview are purged at its end, so no app may join or leave it by hand.
+    pub(crate) async fn check_is_no_preview(&self, sql: &mut PgConnection) -> Result<()> {
+        let Some((parent, preview)) = store::preview::of_project(sql, self.id).await? else { return Ok(()) };
+        let advice = format!("a commit changes it, and `flynn -a {parent} preview delete {preview}` deletes it");
+        Err(ApiError::conflict(format!("the project {} is a preview: {advice}", self.name)).into())
     }
 
     /// Fails while an apply runs.

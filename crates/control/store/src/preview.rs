@@ -1,9 +1,10 @@
-//! The queries about previews that webhooks and builds need. `flynn-previews` has the others.
+//! The queries about previews that webhooks, builds and projects need. `flynn-previews` has the others.
 
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 use sqlx::PgConnection;
 use sqlx::types::Json;
+use uuid::Uuid;
 
 use crate::error::{Result, invalid};
 use crate::id::AppUuid;
@@ -25,10 +26,11 @@ pub struct Request {
     pub author: String,
 }
 
-/// Opens, updates or closes a preview of an app with a repository. Returns `false` for an event that is outdated or repeated.
+/// Opens, updates or closes a preview of the repository at `git_url`. Returns `false` for an event that is outdated or repeated.
 pub async fn put(
     sql: &mut PgConnection,
     parent: AppUuid,
+    git_url: &str,
     name: &str,
     request: &Request,
     is_closed: bool,
@@ -45,14 +47,14 @@ pub async fn put(
     // A row whose app is from another repository must not pass that app, with its secrets, to a request with the same number.
     let upsert = sqlx::query(
         "INSERT INTO previews AS p (parent_id, name, team, git_url, request, is_closed, event_at)
-           SELECT app_id, $2, team, settings->>'url', $3, $4, $5 FROM apps JOIN repositories USING (app_id) WHERE app_id = $1
+           SELECT app_id, $2, team, $6, $3, $4, $5 FROM apps WHERE app_id = $1
          ON CONFLICT (parent_id, name) DO UPDATE SET version = p.version + 1, request = $3, is_closed = $4, event_at = $5,
            requested_at = now(), team = excluded.team, git_url = excluded.git_url
          WHERE (p.app_id IS NULL OR (p.team, p.git_url) = (excluded.team, excluded.git_url))
            AND ($5 < p.event_at) IS NOT TRUE
            AND ($5 IS NULL OR (p.request->'commit', p.is_closed) <> ($3->'commit', $4))",
     );
-    let upsert = upsert.bind(parent).bind(name).bind(Json(request)).bind(is_closed).bind(event_at);
+    let upsert = upsert.bind(parent).bind(name).bind(Json(request)).bind(is_closed).bind(event_at).bind(git_url);
     if upsert.execute(&mut *sql).await?.rows_affected() > 0 {
         return Ok(true);
     }
@@ -76,4 +78,12 @@ pub async fn follow_branch(sql: &mut PgConnection, parent: AppUuid, branch: &str
 pub async fn parent_of_build(sql: &mut PgConnection, app: AppUuid, build_id: &str) -> Result<Option<AppUuid>> {
     let select = sqlx::query_scalar("SELECT parent_id FROM previews WHERE app_id = $1 AND progress->>'build_id' = $2");
     Ok(select.bind(app).bind(build_id).fetch_optional(sql).await?)
+}
+
+/// Returns the name of the parent and that of the preview, if a project is a preview.
+pub async fn of_project(sql: &mut PgConnection, project_id: Uuid) -> Result<Option<(String, String)>> {
+    let select = sqlx::query_as(
+        "SELECT a.name::text, p.name FROM previews p JOIN apps a ON a.app_id = parent_id WHERE progress->>'project_id' = $1",
+    );
+    Ok(select.bind(project_id.to_string()).fetch_optional(sql).await?)
 }

@@ -21,3 +21,11 @@ pub async fn sibling(sql: &mut PgConnection, app_id: AppUuid, service: &str) -> 
     );
     Ok(select.bind(app_id).bind(service).fetch_optional(sql).await?)
 }
+
+/// Returns the other apps of the app's project.
+pub async fn other_members(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<AppUuid>> {
+    let select = sqlx::query_scalar(
+        "SELECT other.id FROM project_members own JOIN project_members other USING (project_id) WHERE own.id = $1 AND other.id <> $1",
+    );
+    Ok(select.bind(app_id).fetch_all(sql).await?)
+}

@@ -162,7 +162,10 @@ impl SavedCluster {
     pub(crate) async fn leave_out_previews(&mut self, server: &Server) -> Result<()> {
         let mut sql = server.connect(&self.database).await?;
         let select = sqlx::query_scalar(
-            "SELECT app_id::text FROM previews JOIN apps USING (app_id) WHERE NOT is_protected AND apps.team = previews.team
+            "SELECT unnest(array_agg(a.app_id::text)) FROM previews p
+               LEFT JOIN project_members m ON m.project_id::text = p.progress->>'project_id'
+               JOIN apps a ON a.app_id = coalesce(m.id, p.app_id)
+             GROUP BY p.id HAVING bool_and(NOT a.is_protected AND a.team = p.team)
              UNION SELECT app_id::text FROM preview_seeds WHERE app_id IS NOT NULL",
         );
         let ids: Vec<String> =

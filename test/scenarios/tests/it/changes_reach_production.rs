@@ -33,6 +33,8 @@ fn a_build_is_promoted_under_load_and_pull_requests_of_a_real_gitea_get_previews
         "approve_a_fork",
         "restore_all_apps",
         "close_the_pull_requests",
+        "preview_a_project",
+        "preview_a_fork_of_a_project_and_close_both",
     ] {
         run(step);
     }

@@ -3,5 +3,6 @@
 mod compose;
 mod limits;
 mod plans;
+mod previews;
 mod project;
 mod templates;

@@ -12,6 +12,8 @@ pub(crate) struct Project {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) approved: BTreeSet<String>,
+    /// Makes this the preview of a project that has these variables.
+    pub(crate) withheld: Option<BTreeSet<String>>,
     pub(crate) cluster: Cluster,
     pub(crate) last: Goal,
     /// Each reading gets other random bytes, as in a controller.
@@ -24,6 +26,7 @@ impl Project {
             dir: tempfile::tempdir().unwrap(),
             variables: BTreeMap::new(),
             approved: BTreeSet::new(),
+            withheld: None,
             cluster: Cluster { domain: "example.com".into(), ..Cluster::default() },
             last: Goal::default(),
             readings: 0,
@@ -51,7 +54,7 @@ impl Project {
         self.readings += 1;
         let mut tree = SourceTree::default();
         for _ in 0..MAX_ROUNDS {
-            let reading = flynn_project_file::read(&Input {
+            let input = Input {
                 tree: &tree,
                 files: &[],
                 folder: "",
@@ -61,7 +64,11 @@ impl Project {
                 variables: &self.variables,
                 approved: &self.approved,
                 seed: [self.readings; 32],
-            });
+            };
+            let reading = match &self.withheld {
+                Some(withheld) => flynn_project_file::read_for_preview(&input, withheld),
+                None => flynn_project_file::read(&input),
+            };
             if reading.needs.is_empty() {
                 return (reading, tree);
             }

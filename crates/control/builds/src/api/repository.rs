@@ -11,6 +11,7 @@ use flynn_store::{HasUuid as _, Result};
 use flynn_types::access::{Action, HIDDEN};
 use flynn_types::source::{Repository, RepositorySettings};
 
+use crate::events::ConnectedApp;
 use crate::{delivery, deploy_key, source};
 
 pub(super) fn endpoints() -> Endpoints {
@@ -19,7 +20,12 @@ pub(super) fn endpoints() -> Endpoints {
         .put("/apps/{app}/repository", Permission::App(Action::Deploy), "Connect a repository", connect)
         .request::<RepositorySettings>()
         .delete("/apps/{app}/repository", Permission::App(Action::Deploy), "Disconnect the repository", disconnect)
-        .post("/webhooks/git/{id}", Permission::Public, "Receive a signed push event", delivery::receive)
+        .post(
+            "/webhooks/git/{id}",
+            Permission::Public,
+            "Receive a signed push event",
+            delivery::receive::<ConnectedApp>,
+        )
 }
 
 fn describe(api: &ApiState, connection: Connection) -> Repository {

@@ -15,6 +15,7 @@ mod jobs;
 mod names;
 mod openapi;
 mod previews;
+mod project_previews;
 mod projects;
 mod promotions;
 mod releases;

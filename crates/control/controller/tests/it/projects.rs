@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 const BLOG: &str = "secrets.KEY.generate = 32\n[apps.web]\npublic = true\nsecrets = ['KEY']\nenv.LEVEL = 'info'\n";
 
-fn request(text: &str) -> Value {
+pub(crate) fn request(text: &str) -> Value {
     json!({ "project": "blog", "tree": { "is_complete": true, "entries": { "flynn.toml": Entry::file(text) } } })
 }
 
@@ -20,7 +20,7 @@ async fn wait_until_ended(caller: &Caller<'_>) -> Operation {
     operation().await
 }
 
-async fn apply(caller: &Caller<'_>, request: Value) {
+pub(crate) async fn apply(caller: &Caller<'_>, request: Value) {
     caller.post("/projects", request).await.json::<Applied>();
     let operation = wait_until_ended(caller).await;
     assert_eq!(operation.state, OperationState::Succeeded, "{operation:?}");

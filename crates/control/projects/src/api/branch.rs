@@ -1,20 +1,19 @@
-//! The branch that a project follows, and the webhook that reports its pushes.
+//! The branch that a project follows, and the webhook that reports its pushes and pull requests.
 
 use axum::Json;
-use axum::extract::{Path, Request, State};
-use axum::response::{IntoResponse as _, Response};
-use flynn_builds::webhook::{self, Delivery};
-use flynn_builds::{deploy_key, source};
+use axum::extract::{Path, State};
+use flynn_builds::webhook::{Delivery, Event};
+use flynn_builds::{Recipient, deploy_key, source};
 use flynn_core::auth::{Caller, Permission};
 use flynn_core::{ApiState, audit};
-use flynn_database::encryption::encrypt_json;
 use flynn_endpoints::{Endpoints, Field, Input, Kind, RequestBody, Rule};
 use flynn_project_types::{Branch, join_path};
-use flynn_store::{self as store, Error, Result, invalid};
+use flynn_store::{Error, Result, invalid};
 use flynn_types::access::{Action, Role};
 use rand::distr::{Alphanumeric, SampleString as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use uuid::Uuid;
 
 use crate::table::{StoredBranch, StoredProject};
 
@@ -40,7 +39,12 @@ pub(super) fn endpoints() -> Endpoints {
         .put("/projects/{project}/branch", Permission::AnyCaller, "Apply each push to a branch", follow)
         .request::<BranchSettings>()
         .delete("/projects/{project}/branch", Permission::AnyCaller, "Stop following the branch", unfollow)
-        .post("/webhooks/projects/{id}", Permission::Public, "Receive a signed push event for a project", receive)
+        .post(
+            "/webhooks/projects/{id}",
+            Permission::Public,
+            "Receive a signed push or pull request for a project",
+            flynn_builds::receive::<Follower>,
+        )
 }
 
 pub(super) fn describe(api: &ApiState, project: &StoredProject) -> Option<Branch> {
@@ -68,8 +72,9 @@ async fn follow(
     let mut project = StoredProject::authorized(change.sql(), &caller, Action::Deploy, &name).await?;
     // Pushes may add apps, and go on after a token has expired.
     caller.require_in_team(change.sql(), Role::Developer, &project.team).await?;
+    project.check_is_no_preview(change.sql()).await?;
 
-    let mut branch = project.branch.unwrap_or_default();
+    let mut branch = StoredBranch::lock(change.sql(), project.id).await?.unwrap_or_default();
     branch.url = settings.url.trim().to_owned();
     branch.branch = if settings.branch.is_empty() { "main".to_owned() } else { settings.branch };
     source::check_git(&branch.url, &branch.branch)?;
@@ -84,8 +89,7 @@ async fn follow(
         branch.signing_key = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LEN);
     }
 
-    let update = sqlx::query("UPDATE projects SET branch = $2 WHERE id = $1");
-    update.bind(project.id).bind(encrypt_json("branch", &branch)).execute(change.sql()).await?;
+    branch.save(change.sql(), project.id).await?;
     audit::describe(format!("Apply each push to {} of {} to the project {name}", branch.branch, branch.url));
     change.commit().await?;
 
@@ -99,24 +103,47 @@ async fn unfollow(State(api): State<ApiState>, caller: Caller, Path(name): Path<
     let project = StoredProject::authorized(change.sql(), &caller, Action::Deploy, &name).await?;
     let update = sqlx::query("UPDATE projects SET branch = NULL, pushed_by = NULL, last_push = '' WHERE id = $1");
     update.bind(project.id).execute(change.sql()).await?;
-    change.commit().await
+    change.commit().await?;
+
+    api.wakeups.previews.wake();
+    Ok(())
 }
 
-async fn receive(State(api): State<ApiState>, Path(id): Path<String>, request: Request) -> Result<Response> {
-    let project = StoredProject::get(&mut *api.sql().await?, store::parse_uuid(&id)?).await?;
-    let branch = project.branch.ok_or(Error::NotFound)?;
+/// A project that follows a branch.
+struct Follower;
 
-    let (head, body) = request.into_parts();
-    let (_permit, payload) = flynn_builds::read_payload(body).await?;
-    let author = match webhook::read(&head.headers, &payload, &branch.signing_key, &branch.branch)? {
-        Delivery::Push { author } => author,
-        Delivery::Ignored(reason) => return Ok(reason.into_response()),
-    };
+impl Recipient for Follower {
+    async fn secret(api: &ApiState, id: Uuid) -> Result<String> {
+        let project = StoredProject::get(&mut *api.sql().await?, id).await?;
+        Ok(project.branch.ok_or(Error::NotFound)?.signing_key)
+    }
 
-    let outcome = "The push waits to be applied.";
-    let update =
-        sqlx::query("UPDATE projects SET pushed_by = $2, push_count = push_count + 1, last_push = $3 WHERE id = $1");
-    update.bind(project.id).bind(author).bind(outcome).execute(&mut *api.sql().await?).await?;
-    api.wakeups.project_pushes.wake();
-    Ok(outcome.into_response())
+    async fn handle(api: &ApiState, id: Uuid, event: &Event<'_>) -> Result<&'static str> {
+        let mut change = api.change().await?;
+        let project = StoredProject::get(change.sql(), id).await?;
+        let StoredBranch { url, branch, .. } = project.branch.as_ref().ok_or(Error::NotFound)?;
+
+        let mut for_previews = None;
+        for parent in project.preview_parents(change.sql()).await?.into_values() {
+            audit::concerns_app(parent, false);
+            for_previews = flynn_builds::update_previews(&mut change, parent, url, branch, event).await?;
+        }
+
+        let outcome = match Delivery::of(event, branch)? {
+            Delivery::Ignored(reason) => for_previews.unwrap_or(reason),
+            Delivery::Push { author } => {
+                let outcome = "The push waits to be applied.";
+                let update = sqlx::query(
+                    "UPDATE projects SET pushed_by = $2, push_count = push_count + 1, last_push = $3 WHERE id = $1",
+                );
+                update.bind(id).bind(author).bind(outcome).execute(change.sql()).await?;
+                outcome
+            }
+        };
+        change.commit().await?;
+
+        api.wakeups.project_pushes.wake();
+        api.wakeups.previews.wake();
+        Ok(outcome)
+    }
 }

@@ -159,6 +159,7 @@ async fn delete(
 ) -> Result<()> {
     let mut change = api.change().await?;
     let project = StoredProject::authorized(change.sql(), &caller, Action::Delete, &name).await?;
+    project.check_is_no_preview(change.sql()).await?;
 
     for group in project.applied.volume_groups.iter().filter(|_| options.keep_apps) {
         if let Some(other) = group.members.iter().find(|it| **it != group.owner && project.members.contains_key(*it)) {

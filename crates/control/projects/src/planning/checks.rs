@@ -40,6 +40,17 @@ pub(super) async fn all(
         }
     }
 
+    // The file cannot know that previews were turned on by hand for another app.
+    if let Some((service, _)) = apps.iter().find(|(_, app)| app.has_source() && app.previews.is_some()) {
+        for (other, owned) in project.preview_parents(sql).await? {
+            if other != service && project.applied.description.apps[other].previews.is_none() {
+                let text =
+                    format!("{other} has the project's previews: type `flynn -a {} preview off` first", owned.app.name);
+                results.push((service.clone(), Err(invalid("", text))));
+            }
+        }
+    }
+
     let mut addresses = BTreeSet::new();
     for (service, app) in apps.iter().filter(|(_, app)| app.public) {
         let mut own: BTreeSet<_> =

@@ -19,6 +19,8 @@ pub(super) struct Source {
     pub(super) default_name: String,
     pub(super) variables: BTreeMap<String, String>,
     pub(super) approved: BTreeSet<String>,
+    /// For a preview: the names of its parent's variables.
+    pub(super) withheld: Option<BTreeSet<String>>,
     pub(super) has_tls: bool,
     pub(super) remote: Option<Remote>,
 }
@@ -38,29 +40,36 @@ impl Source {
         Ok(Self { tree, default_name: name.to_owned(), variables, ..Self::default() })
     }
 
+    pub(super) fn is_for_preview(&self) -> bool {
+        self.withheld.is_some()
+    }
+
     /// A large file takes too long for a thread that serves requests.
     pub(super) async fn read(&self, api: &ApiState, project: &str) -> Result<Reading> {
         let (source, project, domain) = (self.clone(), project.to_owned(), api.config.default_route_domain.clone());
         let reading = flynn_tasks::blocking(move || {
             let Self { tree, files, folder, variables, approved, has_tls, .. } = &source;
             let (project, domain, has_tls) = (project.as_str(), domain.as_str(), *has_tls);
-            flynn_project_file::read(&Input {
-                tree,
-                files,
-                folder,
-                project,
-                domain,
-                has_tls,
-                variables,
-                approved,
-                seed: rand::random(),
-            })
+            let input =
+                Input { tree, files, folder, project, domain, has_tls, variables, approved, seed: rand::random() };
+            match &source.withheld {
+                Some(withheld) => flynn_project_file::read_for_preview(&input, withheld),
+                None => flynn_project_file::read(&input),
+            }
         });
         Ok(reading.await?)
     }
 
     /// Plays the client's part: it fetches the files that each reading needs, all from one commit.
-    pub(super) async fn read_branch(&mut self, api: &ApiState, project: &StoredProject) -> Result<Reading> {
+    ///
+    /// The repository is that of `project`, and the reading is for the project `name`. The default reference is the followed branch.
+    pub(super) async fn read_repository(
+        &mut self,
+        api: &ApiState,
+        project: &StoredProject,
+        reference: Option<String>,
+        name: &str,
+    ) -> Result<Reading> {
         let (Some(branch), Some(member)) = (project.branch.clone(), project.members.values().next()) else {
             return Err(invalid("", "the project follows no branch: see `flynn project follow`"));
         };
@@ -69,12 +78,12 @@ impl Source {
         // A tag must not stand in for the branch, because the branch's protection does not cover tags.
         let remote = Remote {
             url: branch.url,
-            reference: format!("refs/heads/{}", branch.branch),
+            reference: reference.unwrap_or_else(|| format!("refs/heads/{}", branch.branch)),
             private_key: branch.private_key,
         };
         let mut request = Fetch { remote, app: Some(member.owned.app.id.clone()), ..Fetch::default() };
         for _ in 0..MAX_ROUNDS {
-            let reading = self.read(api, &project.name).await?;
+            let reading = self.read(api, name).await?;
             if reading.needs.is_empty() {
                 self.remote = Some(request.remote);
                 return Ok(reading);
