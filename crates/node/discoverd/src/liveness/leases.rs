@@ -72,12 +72,10 @@ impl Leases {
         self.scan += 1;
         let scan = self.scan;
         let services = &mut self.services;
-        registry.for_each_service(|name| {
+        registry.for_each_instance(|name, id, epoch| {
             if !services.contains_key(name) {
                 services.insert(name.to_owned(), HashMap::new());
             }
-        });
-        registry.for_each_instance(|name, id, epoch| {
             let Some(leases) = services.get_mut(name) else { return };
             match leases.get_mut(id) {
                 Some(lease) => {
@@ -266,6 +264,18 @@ mod tests {
         let mut world = World::with(30);
         (0..30).for_each(|n| assert!(world.heartbeat(n, 20)));
         assert_eq!(world.scan_at(30).len(), 30);
+    }
+
+    #[test]
+    fn a_scan_allocates_nothing_for_services_without_instances() {
+        let mut world = World::with(0);
+        for number in 0..500 {
+            world.apply(Command::AddService { service: format!("app{number}"), leader_type: LeaderType::Oldest });
+        }
+
+        world.scan_at(1);
+
+        assert_eq!(world.leases.services.capacity(), 0);
     }
 
     #[test]
