@@ -16,8 +16,8 @@ use super::writer::{LOG, METADATA, Writer, key, read_metadata, to_io};
 /// Version of the tables.
 const FORMAT: u32 = 1;
 const COPY_BUFFER_BYTES: usize = 1 << 20;
-/// The store is small; most of redb's default cache of 1 GiB would only be copies of dead pages.
-const CACHE_BYTES: usize = 32 << 20;
+/// redb caches every page that it writes, but only the end of the log is read again. The kernel caches the other pages.
+const CACHE_BYTES: usize = 1 << 20;
 
 /// An open store.
 pub(super) struct Store {

@@ -16,6 +16,8 @@ const DOCUMENTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("docume
 /// Key in `documents` with the version of this format.
 const FORMAT: &str = "format";
 const FORMAT_VERSION: &[u8] = b"1";
+/// With its default of 1 GiB, redb would keep the record of every ended job in memory.
+const CACHE_BYTES: usize = 512 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -265,7 +267,9 @@ fn open_checked(path: &Path) -> Result<redb::Database, OpenFailure> {
 
 fn prepare(path: &Path) -> Result<redb::Database, OpenFailure> {
     // Jobs' environments hold all keys of the cluster.
-    let created = flynn_durable::make_private(path).map_err(Into::into).and_then(|()| redb::Database::create(path));
+    let created = flynn_durable::make_private(path)
+        .map_err(Into::into)
+        .and_then(|()| redb::Database::builder().set_cache_size(CACHE_BYTES).create(path));
     let database = match created {
         Ok(database) => database,
         Err(redb::DatabaseError::DatabaseAlreadyOpen) => {
