@@ -68,7 +68,8 @@ pub(crate) struct Core {
 
 #[derive(Debug, Default)]
 struct JobCache {
-    jobs: BTreeMap<String, Arc<Job>>,
+    /// As JSON, which is several times smaller. A sink decodes a job only for its first line.
+    jobs: BTreeMap<String, Box<[u8]>>,
     order: VecDeque<String>,
 }
 
@@ -279,7 +280,8 @@ impl Core {
         let id = info.job_id.to_string();
         let mut job = info.job.clone();
         job.id.clone_from(&id);
-        if job_cache.jobs.insert(id.clone(), Arc::new(job)).is_none() {
+        let json = serde_json::to_vec(&job).expect("jobs have string keys only");
+        if job_cache.jobs.insert(id.clone(), json.as_slice().into()).is_none() {
             job_cache.order.push_back(id);
         }
         while job_cache.order.len() > JOB_CACHE_SIZE {
@@ -295,8 +297,8 @@ impl Core {
     }
 
     /// Returns the job if it is still cached.
-    pub(crate) fn job(&self, id: &str) -> Option<Arc<Job>> {
-        self.job_cache.lock().jobs.get(id).cloned()
+    pub(crate) fn job(&self, id: &str) -> Option<Job> {
+        serde_json::from_slice(self.job_cache.lock().jobs.get(id)?).ok()
     }
 }
 

@@ -100,7 +100,7 @@ fn process_fields(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app
         let fields = [(metadata::APP, message.app), (metadata::APP_NAME, app_name), (metadata::TYPE, process_type)];
         let fields = fields.into_iter().filter(|(_, value)| !matches!(*value, "" | "-"));
         let metadata = fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        Arc::new(Job { id: id.to_owned(), metadata, ..Job::default() })
+        Job { id: id.to_owned(), metadata, ..Job::default() }
     });
     let name = match job.meta(metadata::APP_NAME) {
         "" if app_name.is_empty() => message.app,
