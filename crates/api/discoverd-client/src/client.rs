@@ -276,6 +276,13 @@ impl Client {
         self.try_servers(|server| async move { server.events::<Event>(path).await }).await
     }
 
+    /// Opens the stream that says which services have instances. Fails if the server is of an earlier release.
+    pub(crate) async fn occupancy_events(
+        &self,
+    ) -> Result<impl Stream<Item = Result<Event, ClientError>> + Send + Unpin + use<>, DiscoverdError> {
+        self.try_servers(|server| async move { server.events::<Event>("/services").await }).await
+    }
+
     pub async fn ping(&self) -> Result<(), DiscoverdError> {
         self.send(&Method::GET, "/ping").await
     }

@@ -22,6 +22,9 @@ use crate::registry::{Command, Registry, Reply};
 pub const SUBSCRIBER_QUEUE: usize = 4096;
 /// The approximate limit of queued bytes per subscriber.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
+/// No service has this name. Its subscribers learn which services have instances (`up`) and which no longer have any (`down`).
+/// These events may repeat. They hold only the service's name, which every app may read.
+pub(crate) const OCCUPANCY_TOPIC: &str = "";
 
 /// A set of event kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,7 +267,8 @@ impl Replica {
         let (queue, live) = mpsc::channel(SUBSCRIBER_QUEUE);
         let backlog = Arc::new(Backlog::default());
         let mut inner = self.write();
-        let replay = inner.state.registry.replay(service);
+        let registry = &inner.state.registry;
+        let replay = if service == OCCUPANCY_TOPIC { registry.replay_occupancy() } else { registry.replay(service) };
         if !inner.closed {
             let list = inner.subscribers.entry(service.to_owned()).or_default();
             list.retain(|s| !s.queue.is_closed());
@@ -289,6 +293,13 @@ impl Replica {
 impl Inner {
     fn publish(&mut self, events: Vec<Event>) {
         for event in events {
+            if matches!(event.kind, EventKind::Up | EventKind::Down)
+                && let Some(list) = self.subscribers.get_mut(OCCUPANCY_TOPIC)
+            {
+                let occupancy = SharedEvent::new(self.state.registry.occupancy(&event.service));
+                list.retain(|subscriber| subscriber.offer(&occupancy));
+            }
+
             let Some(list) = self.subscribers.get_mut(&event.service) else { continue };
             let kind = event.kind;
             let published = SharedEvent::new(event);

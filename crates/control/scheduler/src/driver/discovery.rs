@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_discoverd_client::Client;
+use flynn_discoverd_client::{Client, InstanceWatcher};
 use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::discoverd::{EventKind, Instance};
 use flynn_types::id::JobUuid;
@@ -73,10 +73,10 @@ pub(super) fn watch_leader(inbox: &Inbox, discoverd: &Client, own: &Instance) {
 }
 
 /// Follows a service until the guard is dropped.
-pub(super) fn watch_service(inbox: &Inbox, discoverd: &Client, service: &str) -> DropGuard {
+pub(super) fn watch_service(inbox: &Inbox, watcher: &InstanceWatcher, service: &str) -> DropGuard {
     let sender = inbox.clone();
     let name = service.to_owned();
-    let mut watch = discoverd.watch(service);
+    let mut watch = watcher.watch(service);
     inbox.spawn_guarded(async move {
         loop {
             let event = watch.next().await;

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_discoverd_client::InstanceWatcher;
 use flynn_types::discoverd::Instance;
 use flynn_types::id::HostId;
 use flynn_types::secret::Secret;
@@ -165,6 +166,7 @@ impl Scheduler {
             inbox: inbox.clone(),
             streams: Streams::new(&inbox, &config),
             services: BTreeMap::new(),
+            instance_watcher: InstanceWatcher::start(config.discoverd.clone()),
             effects,
             registration: None,
             config,
@@ -186,6 +188,7 @@ struct Driver {
     streams: Streams,
     /// The watched services. Dropping a guard stops its watch.
     services: BTreeMap<String, DropGuard>,
+    instance_watcher: InstanceWatcher,
     effects: Effects,
     registration: Option<flynn_discoverd_client::Registration>,
     config: Config,
@@ -280,7 +283,7 @@ impl Driver {
         self.services.retain(|name, _| desired.contains(name.as_str()));
         for name in world.services() {
             if !self.services.contains_key(name) {
-                let watch = discovery::watch_service(&self.inbox, &self.config.discoverd, name);
+                let watch = discovery::watch_service(&self.inbox, &self.instance_watcher, name);
                 self.services.insert(name.to_owned(), watch);
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use flynn_discoverd_client::{Client, View};
+use flynn_discoverd_client::{Client, InstanceWatcher, View};
 use flynn_types::discoverd::EventKind;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::warn;
@@ -12,6 +12,7 @@ use super::{Change, Changes, Instance, Membership, RoutedServices};
 
 /// Follows services until the router stops. A service keeps its instances while discoverd is unreachable.
 pub async fn follow(client: Client, mut routed_services: RoutedServices, changes: Changes) {
+    let watcher = InstanceWatcher::start(client);
     let mut watches: BTreeMap<Arc<str>, AbortHandle> = BTreeMap::new();
     let mut running = JoinSet::new();
     loop {
@@ -24,9 +25,9 @@ pub async fn follow(client: Client, mut routed_services: RoutedServices, changes
             keep
         });
         for service in desired.iter() {
-            watches
-                .entry(Arc::clone(service))
-                .or_insert_with(|| running.spawn(follow_service(client.clone(), Arc::clone(service), changes.clone())));
+            watches.entry(Arc::clone(service)).or_insert_with(|| {
+                running.spawn(follow_service(watcher.clone(), Arc::clone(service), changes.clone()))
+            });
         }
         tokio::select! {
             change = routed_services.changed() => if change.is_err() { return },
@@ -36,8 +37,8 @@ pub async fn follow(client: Client, mut routed_services: RoutedServices, changes
     }
 }
 
-async fn follow_service(client: Client, service: Arc<str>, changes: Changes) {
-    let mut watch = client.watch(&service);
+async fn follow_service(watcher: InstanceWatcher, service: Arc<str>, changes: Changes) {
+    let mut watch = watcher.watch(&service);
     let mut complete = false;
     loop {
         let event = watch.next().await;

@@ -211,7 +211,7 @@ impl RequestContext {
         match route {
             Route::Status => Ok(services::status(self)),
             Route::Ping => Ok(response::empty()),
-            Route::Services => services::names(self, consistent).await,
+            Route::Services => services::names(self, &request, consistent).await,
             Route::AddService(name) => services::add(self, name, request).await,
             Route::RemoveService(name) => services::remove(self, name).await,
             Route::WatchService(name) => services::watch(self, &name, consistent).await,

@@ -17,6 +17,7 @@ use super::server::RequestContext;
 use crate::EventKinds;
 use crate::peer::Heartbeat;
 use crate::registry::{Command, CommandResult, Refusal};
+use crate::replica::OCCUPANCY_TOPIC;
 
 /// How long a plain read waits for a node that has just started.
 const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +34,11 @@ pub(super) fn status(context: &RequestContext) -> Response<Body> {
     }
 }
 
-pub(super) async fn names(context: &RequestContext, consistent: bool) -> ApiResult {
+pub(super) async fn names(context: &RequestContext, request: &Request<Incoming>, consistent: bool) -> ApiResult {
+    if wants_events(request.headers()) {
+        wait_until_caught_up(context, consistent).await?;
+        return Ok(context.stream(OCCUPANCY_TOPIC, EventKinds::ALL));
+    }
     wait_until_readable(context, consistent).await?;
     response::json(&context.node.replica.with(|s| s.registry.service_names()))
 }

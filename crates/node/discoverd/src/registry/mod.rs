@@ -243,10 +243,6 @@ impl Registry {
         self.cluster.as_deref()
     }
 
-    pub(crate) fn for_each_service(&self, visit: impl FnMut(&str)) {
-        self.services.keys().map(String::as_str).for_each(visit);
-    }
-
     /// Calls `visit` with service, id and epoch of every instance.
     pub(crate) fn for_each_instance(&self, mut visit: impl FnMut(&str, &str, u64)) {
         for (name, service) in &self.services {
@@ -258,6 +254,17 @@ impl Registry {
 
     pub(crate) fn pins(&self) -> &BTreeMap<String, Pin> {
         &self.pins
+    }
+
+    /// Returns an event without an instance: `up` if the service has instances, and otherwise `down`.
+    pub(crate) fn occupancy(&self, name: &str) -> Event {
+        let is_occupied = self.services.get(name).is_some_and(|service| !service.instances.is_empty());
+        event(name, if is_occupied { EventKind::Up } else { EventKind::Down }, None)
+    }
+
+    /// Returns the [`Self::occupancy`] of each service that has instances.
+    pub(crate) fn replay_occupancy(&self) -> Vec<Event> {
+        self.services.keys().map(|name| self.occupancy(name)).filter(|event| event.kind == EventKind::Up).collect()
     }
 
     /// Returns the events that a new subscriber receives before live events, without the final `current`.

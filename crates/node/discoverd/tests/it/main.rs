@@ -2,6 +2,7 @@
 
 mod api;
 mod cluster;
+mod instance_watches;
 mod leadership;
 mod rig;
 mod semantics;

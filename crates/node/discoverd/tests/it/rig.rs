@@ -286,8 +286,11 @@ pub(crate) struct Events {
 
 impl Events {
     pub(crate) async fn open(addr: SocketAddr, path: &str) -> Self {
-        let accept =
-            if path.ends_with("/instances") || path.ends_with("/leader") { "text/event-stream" } else { "*/*" };
+        let accept = if ["/services", "/instances", "/leader"].iter().any(|end| path.ends_with(end)) {
+            "text/event-stream"
+        } else {
+            "*/*"
+        };
         let request = Request::get(format!("http://{addr}{path}")).header("accept", accept);
         let response = client().request(request.body(Full::default()).unwrap()).await.unwrap();
         let (parts, body) = response.into_parts();
