@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::Feed;
+use crate::formation_list::ACTIVE_FORMATIONS;
 
 /// A client of the controller. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -56,7 +57,7 @@ impl Client {
 
     /// Formations with a count, the last changed first.
     pub async fn active_formations(&self) -> Result<Vec<ExpandedFormation>, ClientError> {
-        self.http.get_json("/formations?active=true").await
+        self.http.get_json(ACTIVE_FORMATIONS).await
     }
 
     /// A formation; `None` if there is none.

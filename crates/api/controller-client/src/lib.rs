@@ -22,6 +22,7 @@ mod deployment;
 mod downloads;
 mod endpoints;
 mod feed;
+mod formation_list;
 mod history;
 mod instances;
 mod inventory;
@@ -49,6 +50,7 @@ pub use deployment::{DeployError, event_data};
 pub use endpoints::{Endpoint, Endpoints};
 pub use feed::{Feed, FeedEvent, Head, Listed};
 pub use flynn_http_client::ClientError;
+pub use formation_list::FormationList;
 pub use network::NetworkRule;
 pub use routes::{RouteChange, RouteEvent, UnreadableRoute};
 

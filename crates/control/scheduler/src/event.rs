@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use flynn_controller_client::FormationList;
 use flynn_router_snapshot::{Demand, Snapshot};
 use flynn_types::controller::{ExpandedFormation, Job as Record, SHARES_VOLUMES, Sink, Volume};
 use flynn_types::host::{ActiveJob, JobStatus, SinkInfo, VolumeEvent, VolumeInfo, metadata};
@@ -59,7 +60,7 @@ pub enum Event {
     /// All formations with a count above zero, as of `requested_at`.
     ActiveFormations {
         requested_at: Time,
-        formations: Vec<ExpandedFormation>,
+        formations: FormationList,
     },
     Volume(Box<Volume>),
     VolumesCurrent,

@@ -215,7 +215,11 @@ impl Lifecycle {
         let known_apps = records.data.apps.iter().filter(|app| app.deleted_at.is_none() || !records.is_partial);
         let apps: BTreeMap<_, _> = known_apps.map(|app| (app.id.clone(), app.name.clone())).collect();
 
-        let processes: Vec<_> = controller.active_formations().await?.iter().flat_map(processes).collect();
+        let mut processes = Vec::new();
+        for formation in controller.active_formation_list().await?.decode() {
+            processes.extend(processes_of(&formation?));
+        }
+
         // Before the hosts' lists, so that a recorded volume that they lack is really missing.
         let mut volumes = controller.volume_list().await?;
         volumes.retain(|volume| is_lasting(volume) && !volume.job_type.is_empty() && apps.contains_key(&volume.app_id));
@@ -279,7 +283,7 @@ pub(crate) fn job(active: &ActiveJob) -> Job {
     }
 }
 
-fn processes(formation: &ExpandedFormation) -> Vec<Process> {
+fn processes_of(formation: &ExpandedFormation) -> Vec<Process> {
     let (Some(app), Some(release)) = (&formation.app, &formation.release) else { return Vec::new() };
     let process = |(kind, count): (&String, &i64)| {
         let process = release.processes.get(kind)?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_controller_client::FormationList;
 use flynn_types::controller::{ExpandedFormation, Job as Record, JobState, Sink};
 use flynn_types::id::{HostId, JobUuid};
 
@@ -64,10 +65,11 @@ impl World {
     }
 
     /// Applies the list of active formations. A missing one may have been deleted, so it is fetched individually.
-    pub(super) fn active_formations(&mut self, requested_at: Time, formations: &[ExpandedFormation], now: Time) {
+    pub(super) fn active_formations(&mut self, requested_at: Time, formations: FormationList, now: Time) {
         let mut present = HashSet::new();
-        for update in formations {
-            self.on_formation(update, now);
+        // A formation that cannot be decoded counts as missing, which by itself stops no job.
+        for update in formations.decode().flatten() {
+            self.on_formation(&update, now);
             if let (Some(app), Some(release)) = (&update.app, &update.release) {
                 present.insert(FormationKey::new(&app.id, &release.id));
             }

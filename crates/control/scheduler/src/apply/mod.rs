@@ -31,7 +31,7 @@ impl World {
             Event::Formation(update) => self.on_formation(&update, now),
             Event::FormationsCurrent => self.formations_current = true,
             Event::ActiveFormations { requested_at, formations } => {
-                self.active_formations(requested_at, &formations, now)
+                self.active_formations(requested_at, formations, now)
             }
             Event::Volume(record) => self.volume_record(&record),
             Event::VolumesCurrent => self.volumes_current = true,

@@ -44,7 +44,7 @@ pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
     });
     spawn_periodic(inbox, FORMATION_SYNC_INTERVAL, client, move |sender, client| async move {
         let requested_at = clock.now();
-        let formations = client.active_formations().await?;
+        let formations = client.active_formation_list().await?;
         sender.put(Event::ActiveFormations { requested_at, formations }).await;
         Ok(())
     });

@@ -42,6 +42,29 @@ fn neither_new_schedulers_nor_fewer_jobs_nor_more_workers_wake_the_app() {
 }
 
 #[test]
+fn the_periodic_list_makes_no_new_copy_of_an_unchanged_release() {
+    let mut site = Site::asleep(1);
+    let formation = site.cluster.world().formation(&FormationKey::new("shop", "r")).unwrap();
+    let release = std::sync::Arc::downgrade(&formation.spec.as_ref().unwrap().release);
+
+    site.run(31_000);
+
+    assert_eq!(release.strong_count(), 1);
+}
+
+#[test]
+fn an_unreadable_formation_in_the_periodic_list_stops_no_job() {
+    let mut site = Site::asleep(1);
+    site.cluster.controller.down = true;
+
+    let formations = serde_json::from_str(r#"[{"processes": 1}]"#).unwrap();
+    site.publish(&Event::ActiveFormations { requested_at: site.cluster.now, formations });
+    site.run(IDLE_MS);
+
+    assert_eq!(site.jobs(), (0, 1));
+}
+
+#[test]
 fn a_deployment_gets_jobs_for_as_long_as_it_watches_them() {
     let mut site = Site::asleep(1);
 

@@ -267,10 +267,11 @@ impl Formation {
             Some(previous) if previous.id == request.id => previous,
             _ => PendingScale::new(request, self.last_seen),
         });
+        let known = self.spec.as_ref();
         self.spec = Some(FormationSpec {
-            app: Arc::new(app.clone()),
-            release: Arc::new(release.clone()),
-            artifacts: Arc::new(update.artifacts.clone()),
+            app: reuse_if_equal(known.map(|spec| &spec.app), app),
+            release: reuse_if_equal(known.map(|spec| &spec.release), release),
+            artifacts: reuse_if_equal(known.map(|spec| &spec.artifacts), &update.artifacts),
             updated_at: update.updated_at,
             counts: update.processes.clone(),
             tags: update.tags.clone(),
@@ -297,6 +298,14 @@ impl Formation {
 
     pub(crate) fn is_scaled_up(&self) -> bool {
         self.types.iter().any(|kind| kind.count > 0)
+    }
+}
+
+/// Every formation arrives again each minute, and new copies of all of them would fragment the heap.
+fn reuse_if_equal<T: Clone + PartialEq>(known: Option<&Arc<T>>, update: &T) -> Arc<T> {
+    match known {
+        Some(known) if **known == *update => Arc::clone(known),
+        _ => Arc::new(update.clone()),
     }
 }
 

@@ -439,7 +439,7 @@ impl Cluster {
         let jobs = self.controller.active();
         self.event_to(scheduler, Event::ActiveJobs { requested_at, jobs });
         let active = self.controller.formations.values().filter(|it| it.processes.values().any(|count| *count > 0));
-        let formations = active.cloned().collect();
+        let formations = serde_json::from_str(&serde_json::to_string(&Vec::from_iter(active)).unwrap()).unwrap();
         self.event_to(scheduler, Event::ActiveFormations { requested_at, formations });
         let hosts = self.hosts.values().filter(|host| host.registered).map(super::SimHost::registration).collect();
         self.after(Duration::from_millis(1), Delivery::Event { scheduler, event: Event::Hosts(hosts) });
