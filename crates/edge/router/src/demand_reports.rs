@@ -1,4 +1,4 @@
-//! Tells each subscribed scheduler which services have requests.
+//! Reports to each subscribed scheduler which services have requests.
 //!
 //! A waiting request is reported at once, and again in every report until it ends. So a lost report or a new scheduler only
 //! delays the app's waking.
@@ -27,13 +27,14 @@ pub(crate) struct DemandReports(watch::Sender<Option<Arc<MeasuredServices>>>);
 
 #[derive(Debug, Default)]
 struct MeasuredServices {
-    may_sleep: Measured,
+    /// Shared with the reporters, which compare the pointers before the names.
+    may_sleep: Arc<Measured>,
     /// Ordered by name.
     services: Vec<Arc<Service>>,
 }
 
 impl DemandReports {
-    /// Gives each service the rule of its routes.
+    /// Sets each service's demand rule from the policies of its routes.
     pub(crate) fn update(
         &self,
         routes: &BTreeMap<Arc<str>, Arc<Route>>,
@@ -60,16 +61,17 @@ impl DemandReports {
         }
 
         let mut measured = MeasuredServices::default();
+        let may_sleep = Arc::make_mut(&mut measured.may_sleep);
         for (name, rule) in rules {
             let Some(service) = services.get(name) else { continue };
-            measured.may_sleep.insert(name.to_owned(), rule.sleeps);
+            may_sleep.insert(name.to_owned(), rule.sleeps);
             measured.services.push(Arc::clone(service));
             service.meter.get_or_init(Meter::new).set_rule(rule);
         }
 
         // Nothing holds a TCP connection, and without a drain a job could stop in the middle of a request.
         for route in routes.values().filter(|route| route.kind != RouteKind::Http || !route.drain_backends) {
-            if let Some(may_sleep) = measured.may_sleep.get_mut(&route.service) {
+            if let Some(may_sleep) = may_sleep.get_mut(&route.service) {
                 *may_sleep = false;
             }
         }
@@ -110,9 +112,9 @@ impl DemandReports {
 /// Remembers what one subscriber knows.
 struct Reporter {
     measured: watch::Receiver<Option<Arc<MeasuredServices>>>,
-    announced: Option<Measured>,
-    /// The last reading of each service.
-    request_times: BTreeMap<Arc<str>, Duration>,
+    announced: Option<Arc<Measured>>,
+    /// The last reading of each announced service. The order is that of [`MeasuredServices::services`], so a report needs no lookups.
+    request_times: BTreeMap<Arc<str>, Option<Duration>>,
     reported_at: Instant,
     was_active: bool,
 }
@@ -137,17 +139,20 @@ impl Reporter {
     fn report(&mut self) -> Demand {
         let mut report = Demand::default();
         let Some(measured) = self.measured.borrow_and_update().clone() else { return report };
-        if self.announced.as_ref() != Some(&measured.may_sleep) {
-            self.announced = Some(measured.may_sleep.clone());
+        let announced = self.announced.replace(Arc::clone(&measured.may_sleep));
+        if announced.as_ref() != Some(&measured.may_sleep) {
             self.request_times.retain(|name, _| measured.may_sleep.contains_key(&**name));
-            report.measured.clone_from(&self.announced);
+            for service in &measured.services {
+                self.request_times.entry(Arc::clone(&service.name)).or_default();
+            }
+            report.measured = Some(Measured::clone(&measured.may_sleep));
         }
 
         let period = std::mem::replace(&mut self.reported_at, Instant::now()).elapsed();
-        for service in &measured.services {
+        for (service, request_time) in measured.services.iter().zip(self.request_times.values_mut()) {
             let Some(meter) = service.meter.get() else { continue };
             let reading = meter.read(|| service.has_requests());
-            let in_flight = match self.request_times.insert(Arc::clone(&service.name), reading.request_time) {
+            let in_flight = match request_time.replace(reading.request_time) {
                 Some(before) => reading.request_time.saturating_sub(before).div_duration_f64(period),
                 None => reading.in_flight.into(),
             };
