@@ -3,6 +3,7 @@ import { Link } from "react-router";
 
 import { ofApp, POLL, useApi } from "../api/client";
 import { useApp } from "../app/useApp";
+import { PreviewsLink } from "../projects/PreviewsLink";
 import { appPath } from "../shell/places";
 import { Empty, Loaded } from "../ui/States";
 import { EditSettings } from "./SettingsSection";
@@ -29,6 +30,13 @@ function ProjectOffer() {
     <Loaded query={query}>
       {(projects) => {
         const project = projects.find(({ apps }) => apps.some(({ summary }) => summary.id === app.id));
+        if (project?.preview_parent && project.preview_parent !== app.name) {
+          return (
+            <Empty icon={GitPullRequest} title="Another app has the previews">
+              <PreviewsLink project={project} />
+            </Empty>
+          );
+        }
         if (project?.branch) {
           return <Offer branch={project.branch.branch} gain={`its own copy of the whole project ${project.name}`} />;
         }

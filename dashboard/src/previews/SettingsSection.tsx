@@ -21,7 +21,7 @@ export function SettingsSection({ settings }: { settings: PreviewSettings }) {
   return (
     <Section
       title="Preview settings"
-      description="The limit and the expiry apply at once. Delete a preview to give it all other changes."
+      description="The limit and the expiry apply at once. Other changes may reach only new previews."
       actions={
         <>
           <EditSettings settings={settings} />

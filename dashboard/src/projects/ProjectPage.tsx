@@ -9,6 +9,7 @@ import { Facts } from "../ui/Table";
 import { DeleteProject, ExportProject } from "./actions";
 import { LinkButton } from "./LinkButton";
 import { whyNotInProject } from "./permissions";
+import { PreviewsLink } from "./PreviewsLink";
 import { ProjectApps } from "./ProjectApps";
 import { ProjectDatabases } from "./ProjectDatabases";
 import { ProjectVariables } from "./ProjectVariables";
@@ -38,6 +39,11 @@ export function ProjectPage() {
       <Loaded key={name} query={query}>
         {(project) => (
           <>
+            {project.preview_parent && (
+              <p>
+                <PreviewsLink project={project} />
+              </p>
+            )}
             <ProjectApps apps={project.apps} />
             <LastApply project={project} />
             <ProjectDatabases databases={project.databases} />

@@ -6,5 +6,6 @@ export function whyNotInProject(
   project: Project,
   action: Extract<Action, "deploy" | "reveal" | "delete">,
 ): string | undefined {
+  if (project.is_preview && action !== "reveal") return "A preview changes and ends with its pull request or branch.";
   return project.apps.map(({ summary }) => whyNot(summary, action)).find(Boolean);
 }

@@ -141,6 +141,10 @@ pub struct Project {
     /// The newest apply.
     pub operation: Option<Operation>,
     pub branch: Option<Branch>,
+    /// The project is the preview of another one.
+    pub is_preview: bool,
+    /// The app that lists this preview, or this project's previews. Empty if those are off.
+    pub preview_parent: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

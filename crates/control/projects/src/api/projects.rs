@@ -103,6 +103,14 @@ async fn describe(api: &ApiState, sql: &mut PgConnection, caller: &Caller, store
     }
     project.databases = databases.into_values().collect();
 
+    if let Some((parent, _)) = store::preview::of_project(sql, stored.id).await? {
+        project.is_preview = true;
+        project.preview_parent = parent;
+    } else if let Some((_, parent)) = stored.preview_parents(sql).await?.pop_first().filter(|_| stored.branch.is_some())
+    {
+        project.preview_parent.clone_from(&parent.app.name);
+    }
+
     project.branch = branch::describe(api, stored);
     if let Some((app_id, id)) = stored.operation {
         project.operation = flynn_operations::find(sql, app_id, id).await.ok();
