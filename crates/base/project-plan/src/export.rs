@@ -78,7 +78,7 @@ pub fn export(
 
 type Secrets<'a> = [(&'a String, &'a String)];
 
-fn looks_secret(name: &str, value: &str) -> bool {
+pub(crate) fn looks_secret(name: &str, value: &str) -> bool {
     SECRET_WORDS.iter().any(|word| name.to_uppercase().contains(word)) || (value.contains("://") && value.contains('@'))
 }
 

@@ -27,6 +27,6 @@ mod target;
 pub use changes::{Changes, Work, compare};
 pub use export::export;
 pub use goal::{Goal, VolumeGroup};
-pub use preview::PreviewRules;
+pub use preview::{PreviewRules, variables_for_mask};
 pub use state::{Address, AppState, Cluster, LiveApp, LiveDatabase, attachment_name};
 pub use target::{RELEASE_TYPE, Target};

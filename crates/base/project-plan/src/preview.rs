@@ -1,16 +1,26 @@
-//! Turns the description in a pull request into that of its preview.
+//! Turns the description in a pull request into that of its preview, and chooses the variables of the masking command.
 
 use std::collections::BTreeMap;
 
-use flynn_project_file::{AppSpec, Description};
+use flynn_project_file::{AppSpec, DATABASE_MARK, Description};
 use flynn_types::preview::COMMIT_VARIABLE;
 use flynn_types::scaling::Sleep;
+
+use crate::export::looks_secret;
+use crate::goal::Goal;
+use crate::state::Cluster;
+use crate::target::Target;
+
+/// A variable whose name has one of these may name a server outside of the cluster.
+const ADDRESS_WORDS: [&str; 8] = ["HOST", "SERVER", "ADDR", "ENDPOINT", "URL", "URI", "NODES", "BUCKET"];
 
 /// The parts of a preview that its parent decides, whatever the file of the pull request says.
 #[derive(Clone, Default)]
 pub struct PreviewRules {
     /// The service for which previews are turned on.
     pub main_service: String,
+    /// The service that has the preview's address.
+    pub linked_service: String,
     /// The idle time after which the preview sleeps.
     pub sleep: String,
     pub keeps_schedules: bool,
@@ -37,7 +47,8 @@ impl PreviewRules {
             }
 
             // A connection to a short name wakes no app, so only those sleep of which we know that visitors call them.
-            let is_visited = *service == self.main_service || original.is_some_and(|original| original.sleep.is_some());
+            let is_visited =
+                *service == self.linked_service || original.is_some_and(|original| original.sleep.is_some());
             let sleeps = is_visited && !needed.contains(service);
             app.sleep = sleeps.then(|| Sleep { after: self.sleep.clone(), ignore: Vec::new() });
 
@@ -61,4 +72,30 @@ fn reduce(app: &mut AppSpec) {
         process.count = process.count.map(|count| count.min(1));
         process.autoscale = None;
     }
+}
+
+/// Returns the file's variables for a service, with the addresses of the copied databases in `seed`.
+///
+/// Without them, a framework may fall back to SQLite, mask that, and report success. Other addresses and secrets are left out,
+/// because with those the command could destroy real data.
+pub fn variables_for_mask(goal: &Goal, seed: &Cluster, service: &str) -> BTreeMap<String, String> {
+    let target = Target { goal, last: goal, cluster: seed, service };
+    let mut env = BTreeMap::new();
+    for (name, value) in goal.description.apps.get(service).iter().flat_map(|app| &app.env) {
+        let is_harmless = if value.contains(DATABASE_MARK) {
+            let mut references = value.split(DATABASE_MARK).skip(1).step_by(2);
+            references
+                .all(|reference| seed.database(service, reference.rsplit_once('.').unwrap_or_default().0).is_some())
+        } else {
+            !looks_secret(name, value) && !looks_like_an_address(name, value)
+        };
+        if is_harmless {
+            env.insert(name.clone(), target.resolve(value));
+        }
+    }
+    env
+}
+
+fn looks_like_an_address(name: &str, value: &str) -> bool {
+    ADDRESS_WORDS.iter().any(|word| name.to_uppercase().contains(word)) || value.contains([':', '@', '='])
 }

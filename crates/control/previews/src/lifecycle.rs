@@ -4,20 +4,20 @@ use chrono::Utc;
 use flynn_core::ApiState;
 use flynn_core::operations::request_error;
 use flynn_core::schedule_times::Times;
+use flynn_project_file::app_name;
 use flynn_projects::StoredProject;
-use flynn_store::{self as store, AppUuid, HasUuid as _, Result};
-use flynn_types::controller::Schedule;
+use flynn_store::{self as store, AppUuid, Change, HasUuid as _, Result};
+use flynn_types::controller::{App, Schedule};
 use flynn_types::preview::PreviewState;
 use flynn_types::source::{BuildState, Source, SourceKind};
 use uuid::Uuid;
 
 use crate::parent::Parent;
-use crate::project::{self, NewApp};
 use crate::routes::Routes;
 use crate::seeds::Seeds;
 use crate::set_up::{self, Notes};
 use crate::table::{Progress, StoredPreview};
-use crate::{child, project_plan};
+use crate::{child, project, project_plan};
 
 const READING_FILES: &str = "the project's files are being read";
 
@@ -103,18 +103,23 @@ impl Lifecycle<'_> {
     }
 
     /// Begins the creation of the parent's copy, and of that copy's project if it needs one.
-    async fn begin_app(&mut self) -> Result<NewApp> {
+    async fn begin_app(&mut self) -> Result<(Change, App)> {
         let routes = Routes { api: self.api, parent: self.parent, is_fork: self.preview.request.is_fork };
         if let Some((original, service)) = &self.parent.origin.project {
             let name = project::free_name(&mut *self.api.sql().await?, original, &self.preview.name).await?;
             let mut copy = StoredProject::new(name, self.preview.team.clone());
             self.preview.progress.project_id = Some(copy.id);
-            return project::begin_app(&routes, original, &mut copy, service).await;
+            let (mut change, app) = project::begin_app(&routes, original, &mut copy, service).await?;
+            if let Some(linked) = project::linked_service(change.sql(), original, service).await? {
+                self.preview.progress.url = routes.url_of(change.sql(), &app_name(&copy.name, &linked)).await?;
+            }
+            return Ok((change, app));
         }
 
         let (mut change, app) = child::begin(self.api, self.parent, &self.preview.name, routes.is_fork).await?;
-        let url = routes.add(&mut change, &self.parent.owned.app, &app).await?;
-        Ok(NewApp { change, app, url })
+        routes.add(&mut change, &self.parent.owned.app, &app).await?;
+        self.preview.progress.url = routes.url_of(change.sql(), &app.name).await?;
+        Ok((change, app))
     }
 
     async fn begin_set_up(&mut self) -> Result<()> {
@@ -122,8 +127,7 @@ impl Lifecycle<'_> {
         let (mut change, app_id) = if let Some(app_id) = self.preview.app_id {
             (self.api.change().await?, app_id)
         } else {
-            let NewApp { change, app, url } = self.begin_app().await?;
-            self.preview.progress.url = url;
+            let (change, app) = self.begin_app().await?;
             self.preview.app_name.clone_from(&app.name);
             (change, app.uuid()?)
         };
@@ -198,7 +202,7 @@ impl Lifecycle<'_> {
         match (outcome, warning) {
             (None, _) => self.set(PreviewState::Building, activity),
             (Some(Ok(())), warning) => self.set(PreviewState::Ready, warning.unwrap_or_default()),
-            (Some(Err(error)), Some(warning)) => self.set(PreviewState::Failed, format!("{warning}, and {error}")),
+            (Some(Err(error)), Some(warning)) => self.set(PreviewState::Failed, format!("{error}\n{warning}")),
             (Some(Err(error)), None) => self.set(PreviewState::Failed, error),
         }
         Ok(())

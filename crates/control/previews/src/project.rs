@@ -11,12 +11,18 @@ use uuid::Uuid;
 use crate::routes::{self, Routes};
 use crate::{child, variables};
 
-/// An app with its routes, in a transaction that is still open.
-pub(crate) struct NewApp {
-    pub(crate) change: Change,
-    pub(crate) app: App,
-    /// Empty for a private app.
-    pub(crate) url: String,
+/// Returns the service that reviewers open: the main one, or else the first public one, such as a proxy in front of it.
+pub(crate) async fn linked_service(
+    sql: &mut PgConnection,
+    original: &StoredProject,
+    main: &str,
+) -> Result<Option<String>> {
+    for (service, member) in original.members.get_key_value(main).into_iter().chain(&original.members) {
+        if routes::is_public(sql, &member.owned.app).await? {
+            return Ok(Some(service.clone()));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the name for a new preview of a project. It has a suffix if the usual name is taken, also for one of the apps.
@@ -35,24 +41,27 @@ pub(crate) async fn begin_app(
     original: &StoredProject,
     copy: &mut StoredProject,
     service: &str,
-) -> Result<NewApp> {
+) -> Result<(Change, App)> {
     let counterpart = original.members.get(service).map(|member| &member.owned.app);
     let new = child::modelled_on(counterpart.unwrap_or(&App::default()), app_name(&copy.name, service), routes.is_fork);
     let (mut change, app) = child::begin_creation(routes.api, routes.parent, new).await?;
     copy.add_member(change.sql(), service, app.uuid()?).await?;
 
-    let Some(counterpart) = counterpart else { return Ok(NewApp { change, app, url: String::new() }) };
-    let deployed = store::release::current_of(change.sql(), counterpart).await?.unwrap_or_default();
+    // A new service is built like the main one.
+    let deployed = store::release::current_of(change.sql(), counterpart.unwrap_or(&routes.parent.owned.app))
+        .await?
+        .unwrap_or_default();
     if let Some(builder) = variables::builder(&routes.parent.settings, &deployed, routes.is_fork) {
         let release = Release { processes: [builder].into(), ..Release::default() };
         releases::renew_stopped_as(&mut change, &app, release, "Copy the settings for builds").await?;
     }
 
-    let mut url = String::new();
-    if routes::is_public(change.sql(), counterpart).await? {
-        url = routes.add(&mut change, counterpart, &app).await?;
+    if let Some(counterpart) = counterpart
+        && routes::is_public(change.sql(), counterpart).await?
+    {
+        routes.add(&mut change, counterpart, &app).await?;
     }
-    Ok(NewApp { change, app, url })
+    Ok((change, app))
 }
 
 /// A project vanishes by itself after its last app.

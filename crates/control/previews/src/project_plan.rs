@@ -106,7 +106,7 @@ async fn plan_and_start(api: &ApiState, attempt: &Attempt, notes: Notes) -> Resu
     // Saving fails after a cancellation, so no app appears once the purge has begun.
     let routes = Routes { api, parent, is_fork: notes.is_fork };
     for service in plan.new_services() {
-        let mut change = project::begin_app(&routes, original, plan.project(), &service).await?.change;
+        let (mut change, _) = project::begin_app(&routes, original, plan.project(), &service).await?;
         attempt.save(change.sql(), &notes).await?;
         change.commit().await?;
     }
@@ -117,7 +117,9 @@ async fn plan_and_start(api: &ApiState, attempt: &Attempt, notes: Notes) -> Resu
     child::copy_host_keys(change.sql(), parent, &apps).await?;
     if !plan.missing_variables().is_empty() {
         let names = plan.missing_variables().join(", ");
-        let text = format!("the preview has no value for {names}, which the parent does not pass on");
+        let text = format!(
+            "the preview lacks the parent's {names}; `flynn preview on inherit=NAME` passes a variable on, except to forks"
+        );
         attempt.add_message(change.sql(), &text).await?;
     }
     attempt.save(change.sql(), &notes).await?;
@@ -143,6 +145,7 @@ async fn order<'a>(sql: &mut PgConnection, parent: &'a Parent, notes: &Notes) ->
 
     let mut rules = PreviewRules {
         main_service: main_service.clone(),
+        linked_service: project::linked_service(sql, original, main_service).await?.unwrap_or_default(),
         sleep: parent.settings.sleep.clone(),
         keeps_schedules: parent.settings.schedules && !notes.is_fork,
         env: notes.env.clone(),
@@ -153,10 +156,8 @@ async fn order<'a>(sql: &mut PgConnection, parent: &'a Parent, notes: &Notes) ->
         let deployed = AppData::of(sql, &member.owned.app).await?.with_present_passwords(deployed);
         rules.inherited.insert(service.clone(), for_previews(&deployed.env));
     }
-    Ok(PreviewOrder {
-        parent: original,
-        reference: notes.reference.clone(),
-        variables: for_previews(&original.env),
-        rules,
-    })
+
+    let mut variables = for_previews(&original.env);
+    variables.extend(notes.env.clone());
+    Ok(PreviewOrder { parent: original, reference: notes.reference.clone(), variables, rules })
 }

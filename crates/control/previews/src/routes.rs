@@ -18,15 +18,12 @@ pub(crate) struct Routes<'a> {
 }
 
 impl Routes<'_> {
-    /// Adds the routes below a new app's own name, and returns its address.
-    pub(crate) async fn add(&self, change: &mut Change, original: &App, app: &App) -> Result<String> {
+    /// Adds the routes below a new app's own name.
+    pub(crate) async fn add(&self, change: &mut Change, original: &App, app: &App) -> Result<()> {
         let has_acme = store::acme::config(change.sql()).await?.object.enabled;
         let restrictions = restrictions(change.sql(), original).await?;
-        let mut url = String::new();
-        for (domain, wants_certificate) in self.domains_of(app) {
+        for (domain, wants_certificate) in self.domains_of(&app.name) {
             let is_managed = has_acme && wants_certificate;
-            url = format!("{}://{domain}/", if is_managed { "https" } else { "http" });
-
             for (path, policy) in &restrictions {
                 let mut route = Route { domain: domain.clone(), path: path.clone(), ..Route::default() };
                 if is_managed && path == "/" {
@@ -35,7 +32,14 @@ impl Routes<'_> {
                 self.insert(change, app, route, policy).await?;
             }
         }
-        Ok(url)
+        Ok(())
+    }
+
+    /// Returns the address that the app with this name has or will have.
+    pub(crate) async fn url_of(&self, sql: &mut PgConnection, name: &str) -> Result<String> {
+        let has_acme = store::acme::config(sql).await?.object.enabled;
+        let (domain, wants_certificate) = self.domains_of(name).pop().unwrap_or_default();
+        Ok(format!("{}://{domain}/", if has_acme && wants_certificate { "https" } else { "http" }))
     }
 
     /// Where an app of the parent serves a path on the domain of another app, its copy serves that path on the other's copy.
@@ -73,11 +77,11 @@ impl Routes<'_> {
     }
 
     /// Returns each domain, and whether it should get a certificate.
-    fn domains_of(&self, app: &App) -> Vec<(String, bool)> {
+    fn domains_of(&self, name: &str) -> Vec<(String, bool)> {
         let (default, further) = (&self.api.config.default_route_domain, &self.parent.settings.domain);
-        let mut domains = vec![(format!("{}.{default}", app.name), self.api.config.auto_tls)];
+        let mut domains = vec![(format!("{name}.{default}"), self.api.config.auto_tls)];
         if !further.is_empty() && further != default && !self.is_fork {
-            domains.push((format!("{}.{further}", app.name), true));
+            domains.push((format!("{name}.{further}"), true));
         }
         domains
     }

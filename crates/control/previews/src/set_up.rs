@@ -206,8 +206,12 @@ impl Step<'_> {
         let mut settings = self.parent.settings.clone();
         settings.inherit.retain(|_| !self.notes.is_seed);
 
-        let env = variables::inherited(&settings, &deployed.env, &databases, self.notes.is_fork);
-        let mut release = Release { env, ..Release::default() };
+        let mut release = Release::default();
+        if let Some((project, service)) = self.parent.origin.project.as_ref().filter(|_| self.notes.is_seed) {
+            release.env =
+                flynn_projects::previews::variables_for_mask(change.sql(), project, service, app.uuid()?).await?;
+        }
+        release.env.extend(variables::inherited(&settings, &deployed.env, &databases, self.notes.is_fork));
         release.env.extend(self.notes.env.clone());
         release.processes.extend(variables::builder(&settings, &deployed, self.notes.is_fork));
         for (kind, process) in deployed.processes {

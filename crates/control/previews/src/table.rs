@@ -76,7 +76,9 @@ impl StoredPreview {
 
     /// Returns the variables that tell the preview about itself.
     pub(crate) fn own_variables(&self) -> BTreeMap<String, String> {
+        let host = self.progress.url.split('/').nth(2).unwrap_or_default().to_owned();
         let env = [
+            ("FLYNN_PREVIEW_HOST", &host),
             ("FLYNN_PREVIEW", &self.name),
             ("FLYNN_PREVIEW_URL", &self.progress.url),
             ("FLYNN_PREVIEW_BRANCH", &self.request.branch),

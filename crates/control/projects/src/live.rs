@@ -23,7 +23,7 @@ pub(crate) async fn cluster(api: &ApiState, sql: &mut PgConnection, project: &St
     Ok(cluster)
 }
 
-async fn app(sql: &mut PgConnection, Member { owned, short_names }: &Member) -> Result<LiveApp> {
+pub(crate) async fn app(sql: &mut PgConnection, Member { owned, short_names }: &Member) -> Result<LiveApp> {
     let app = &owned.app;
     let mut live = LiveApp { service_prefix: app.service_prefix().to_owned(), ..LiveApp::new(&app.name) };
     for stored in store::attachment::of_apps(sql, &[owned.id]).await?.into_iter().filter(|it| it.link != Link::Detached)

@@ -1,17 +1,18 @@
 //! The functions with which `flynn-previews` runs a pull request as a second project.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_core::ApiState;
 use flynn_core::auth::Caller;
-use flynn_store::{AppUuid, Result};
+use flynn_project_plan::Cluster;
+use flynn_store::{self as store, AppUuid, Result};
 use sqlx::PgConnection;
 use uuid::Uuid;
 
 pub use crate::planning::PreviewOrder;
 use crate::planning::{self, MAX_NAME_LEN, Planned};
-use crate::start;
-use crate::table::StoredProject;
+use crate::table::{Member, StoredProject};
+use crate::{live, start};
 
 /// Returns the project whose file has the app's code, and the app's name in that file.
 pub async fn project_of(sql: &mut PgConnection, app_id: AppUuid) -> Result<Option<(StoredProject, String)>> {
@@ -27,6 +28,18 @@ pub async fn project_of(sql: &mut PgConnection, app_id: AppUuid) -> Result<Optio
 pub fn name(parent: &StoredProject, suffix: &str) -> String {
     let room = MAX_NAME_LEN.saturating_sub(suffix.len() + 1);
     format!("{}-{suffix}", format!("{:.room$}", parent.name).trim_end_matches('-'))
+}
+
+/// Returns the variables of the file that the masking command gets in a seed of this service.
+pub async fn variables_for_mask(
+    sql: &mut PgConnection,
+    project: &StoredProject,
+    service: &str,
+    seed: AppUuid,
+) -> Result<BTreeMap<String, String>> {
+    let seed = Member { owned: store::access::get(sql, seed).await?, short_names: BTreeSet::new() };
+    let cluster = Cluster { apps: [(service.to_owned(), live::app(sql, &seed).await?)].into(), ..Cluster::default() };
+    Ok(flynn_project_plan::variables_for_mask(&project.applied, &cluster, service))
 }
 
 /// Deletes a project whose apps are gone, with its secrets.

@@ -1,7 +1,7 @@
 //! The file of a pull request, as its preview gets it.
 
 use flynn_project_file::Description;
-use flynn_project_plan::PreviewRules;
+use flynn_project_plan::{Cluster, LiveDatabase, PreviewRules, variables_for_mask};
 
 use crate::project::Project;
 
@@ -32,7 +32,12 @@ fn preview_of(text: &str) -> Result<Description, String> {
     preview.withheld = Some(["MAIL".into()].into());
     let mut description = preview.goal()?.description;
 
-    let rules = PreviewRules { main_service: "web".into(), sleep: "15m".into(), ..PreviewRules::default() };
+    let rules = PreviewRules {
+        main_service: "web".into(),
+        linked_service: "web".into(),
+        sleep: "15m".into(),
+        ..PreviewRules::default()
+    };
     rules.enforce(&mut description, &shop(SHOP).goal()?.description, "c0ffee").map(|()| description)
 }
 
@@ -76,4 +81,25 @@ fn a_database_container_and_its_app_agree_on_a_password_that_outlasts_the_next_c
 
     assert_eq!(first["PASSWORD"], preview.app("db").env["PASSWORD"]);
     assert_eq!((first["PASSWORD"].len(), first["LEVEL"].as_str(), first["OPTIONAL"].as_str()), (64, "info", ""));
+}
+
+#[test]
+fn the_mask_finds_the_copy_by_the_apps_own_variables_and_finds_no_real_server() {
+    let mut project = shop(
+        "databases = { main.engine = 'postgres', queue.engine = 'redis' }
+[apps.web.env]
+SQL_ENGINE = 'django.db.backends.postgresql'
+SQL_HOST = '${main.host}'
+BROKER = '${queue.url}'
+CRM_HOST = 'crm.example.org'
+CRM_PASSWORD = 'live'
+WAREHOUSE = 'host=warehouse.example.org'",
+    );
+    let copy = LiveDatabase { env: [("PGHOST".into(), "copy".into())].into(), ..LiveDatabase::default() };
+    let mut seed = Cluster::default();
+    seed.apps.entry("web".into()).or_default().databases.insert("MAIN".into(), copy);
+
+    let env = variables_for_mask(&project.goal().unwrap(), &seed, "web");
+
+    assert_eq!(Vec::from_iter(env.values()), ["django.db.backends.postgresql", "copy"]);
 }

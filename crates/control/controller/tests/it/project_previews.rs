@@ -77,6 +77,7 @@ async fn a_real_app_can_join_a_preview_only_after_somebody_has_kept_that_preview
     joining["project"] = "blog-cart".into();
     joining["approve"] = json!(["app/shop"]);
 
+    admin.get("/projects/blog-cart").await.says(200, r#""is_preview":true,"preview_parent":"blog-web""#);
     admin.post("/projects", joining.clone()).await.says(409, "is a preview");
     admin.delete("/projects/blog-cart?keep_apps=true").await.says(409, "preview delete cart");
 
@@ -116,4 +117,17 @@ async fn a_closed_preview_loses_its_paths_first_so_that_its_domain_can_be_delete
 
     wait::until("the path is gone", timeout::seconds(30), async || !admin.get(routes).await.text().contains("/api/"))
         .await;
+}
+
+#[tokio::test]
+async fn the_link_of_a_private_main_app_leads_to_the_public_app_in_front_of_it() {
+    let company = Company::new().await;
+    let admin = blog_with_previews(&company).await;
+    admin.delete(SETTINGS).await.empty();
+    admin.put("/apps/blog-billing/preview-settings", json!({})).await.empty();
+
+    admin.post("/apps/blog-billing/previews", json!({ "branch": "cart" })).await.says(200, "cart");
+
+    company.controller.wait_for_text("/apps/blog-billing/previews", "http://blog-cart-web.example.com/").await;
+    assert_eq!(admin.get("/apps/blog-cart-billing/routes").await.json::<Value>(), json!([]));
 }
