@@ -12,8 +12,15 @@ const HEADINGS: [&str; 5] = ["Measurement", "Flynn", "Compared with", "Ratio", "
 const GOAL_COLUMN: usize = 4;
 
 /// Rows whose label contains one of these texts help to explain another row. Only the terminal shows them.
-const DETAILS: [&str; 6] =
-    ["idle: ", "cached programs", "CPU per request", "more than by hand", "platform's part of", "blob store, folder"];
+const DETAILS: [&str; 7] = [
+    "idle: ",
+    "sleeping apps: ",
+    "cached programs",
+    "CPU per request",
+    "more than by hand",
+    "platform's part of",
+    "blob store, folder",
+];
 
 /// Measurements of one thing.
 #[derive(Clone, Debug, Default)]
