@@ -79,7 +79,7 @@ pub(crate) async fn copy_host_keys(sql: &mut PgConnection, parent: &Parent, chil
 
 /// Takes the next step towards deleting apps with their data. Call it until all of them are gone.
 ///
-/// They go one by one. Of two apps that go together, each would leave a shared database to the other.
+/// They go one by one, because a worker of an earlier version never deletes the shared database of apps that go together.
 pub(crate) async fn purge(api: &ApiState, ids: &[AppUuid]) -> Result<()> {
     let mut change = api.change().await?;
     let remaining = store::access::get_all(change.sql(), ids).await?;

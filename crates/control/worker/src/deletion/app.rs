@@ -90,9 +90,13 @@ async fn delete(context: &Context, lease: &Lease, id: &AppId, deleted: &mut AppD
             Err(err) => tracing::info!(app, release = release.id, %err, "release not deleted: another app uses it"),
         }
     }
+
+    // Apps that are purged together must not leave a shared resource to each other. The queue is read first, because an app
+    // whose purge ended between the two reads would otherwise look like a user that stays. Deleting a resource twice is safe.
+    let being_purged = apps_being_purged(&context.pool).await?;
     for mut resource in controller.resources(&app).await? {
         lease.ensure_valid().await?;
-        if resource.apps.iter().all(|user| *user == app)
+        if resource.apps.iter().all(|user| *user == app || being_purged.contains(user))
             && controller.delete_resource(&resource.provider_id, &resource.id).await?
         {
             hide_values(&mut resource.env);
@@ -133,6 +137,13 @@ async fn delete_logs(context: &Context, app: &AppId) {
             tracing::warn!(%app, aggregator = aggregator.addr, %err, "cannot delete the app's log");
         }
     }
+}
+
+/// Returns the ids of the apps whose purge is queued or running. An app that can be undeleted is never among them.
+async fn apps_being_purged(pool: &PgPool) -> Result<Vec<String>, sqlx::Error> {
+    let query =
+        "SELECT args->>'id' FROM que_jobs WHERE queue = '' AND job_class = 'app_deletion' AND args->>'id' IS NOT NULL";
+    sqlx::query_scalar(query).fetch_all(pool).await
 }
 
 /// Whether an app was deleted earlier, and can no longer be undeleted.

@@ -3,11 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use flynn_types::controller::{App, AppDeletionEvent, AppGarbageCollectionEvent, Event, Release, ReleaseDeletionEvent};
+use flynn_types::controller::{
+    App, AppDeletionEvent, AppGarbageCollectionEvent, Event, Provider, Release, ReleaseDeletionEvent, Resource,
+};
 use flynn_types::image::Artifact;
 use flynn_types::router::Route;
 use http::Method;
 use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::Barrier;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Cluster, Scheduler, data, start_blobstore, wait_until};
 
@@ -70,6 +75,47 @@ async fn deleting_an_app_deletes_its_objects_and_frees_its_name() {
     let again: App = cluster.send(Method::POST, "/apps", &json!({ "name": "app" })).await;
     assert_ne!(again.id, app.id);
     wait_until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
+}
+
+/// Attaches one database to all `users`, and purges `web` and `mailer` at once. Returns the databases that remain.
+async fn purge_web_and_mailer(users: &[&str]) -> Vec<Resource> {
+    // The stub is both the provider and the blob store. Files go after resources, so its barrier keeps either purge from
+    // ending before the other has looked at the database.
+    let barrier = Arc::new(Barrier::new(2));
+    let router = axum::Router::new()
+        .route("/databases", axum::routing::any(async || axum::Json(json!({ "id": "shared", "env": {} }))))
+        .fallback(async move || _ = barrier.wait().await);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+    let mut cluster = Cluster::start().await;
+    cluster.files = format!("http://{}", listener.local_addr().expect("an address"));
+    let _stub = AbortOnDropHandle::new(tokio::spawn(async move { axum::serve(listener, router).await }));
+
+    for name in users {
+        cluster.app(name, "one-by-one").await;
+    }
+    let provider = json!({ "name": "pg", "url": format!("{}/databases", cluster.files) });
+    let _: Provider = cluster.send(Method::POST, "/providers", &provider).await;
+    let _: Resource = cluster.send(Method::POST, "/providers/pg/resources", &json!({ "apps": users })).await;
+
+    for name in ["web", "mailer"] {
+        cluster.http.send(Method::DELETE, &format!("/apps/{name}?purge=true")).await.expect("ordered");
+    }
+    let _worker = cluster.worker().await;
+    wait_until("both are gone", async || (cluster.events("app_deletion").await.len() >= 2).then_some(())).await;
+    for event in cluster.events("app_deletion").await {
+        assert_eq!(data::<AppDeletionEvent>(&event).error, "");
+    }
+    cluster.get("/resources").await
+}
+
+#[tokio::test]
+async fn purging_two_apps_at_once_deletes_their_shared_database() {
+    assert_eq!(purge_web_and_mailer(&["web", "mailer"]).await, []);
+}
+
+#[tokio::test]
+async fn purging_two_apps_at_once_keeps_a_database_that_a_third_app_uses() {
+    assert_eq!(purge_web_and_mailer(&["web", "mailer", "reports"]).await.len(), 1);
 }
 
 #[tokio::test]
