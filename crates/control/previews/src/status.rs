@@ -20,16 +20,27 @@ use crate::table::StoredPreview;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: TimeDelta = TimeDelta::minutes(2);
 
+/// The news about one commit.
+#[derive(Clone, Copy)]
+enum Status {
+    Preview(PreviewState),
+    /// A newer commit has arrived before this one had a result.
+    Superseded,
+}
+
 /// Sends the statuses of one parent in one pass.
 pub(crate) struct Reporter<'a> {
     api: &'a ApiState,
     parent: &'a Parent,
+    /// The newest commits of all previews.
+    heads: Vec<String>,
     has_failed: bool,
 }
 
 impl<'a> Reporter<'a> {
-    pub(crate) fn new(api: &'a ApiState, parent: &'a Parent) -> Self {
-        Self { api, parent, has_failed: false }
+    pub(crate) fn new(api: &'a ApiState, parent: &'a Parent, previews: &[StoredPreview]) -> Self {
+        let heads = previews.iter().map(|preview| preview.request.commit.clone()).collect();
+        Self { api, parent, heads, has_failed: false }
     }
 
     /// Sends the preview's state unless the provider has it. After a failure, the other previews wait for the next pass.
@@ -39,36 +50,48 @@ impl<'a> Reporter<'a> {
         }
 
         let progress = &preview.progress;
-        let subject = format!("{} {}", preview.request.commit, description(progress.state));
+        let status = Status::Preview(progress.state);
+        let subject = format!("{} {}", preview.request.commit, status.description());
         let is_retry_due = !progress.status_error.is_empty() && progress.reported_at + RETRY_DELAY < Utc::now();
         if subject == progress.reported && !is_retry_due {
             return;
         }
 
-        let sent = tokio::time::timeout(REQUEST_TIMEOUT, self.send(preview)).await;
-        let error = sent.unwrap_or_else(|_| Err("the provider does not answer".to_owned())).err();
+        if let Some(commit) = self.superseded_commit(preview) {
+            // A forced push may have removed that commit, so a failure must not hold up the status of the new commit.
+            _ = self.send(preview, commit, Status::Superseded).await;
+        }
+
+        let error = self.send(preview, &preview.request.commit, status).await.err();
         self.has_failed = error.is_some();
         preview.progress.status_error = error.unwrap_or_default();
         preview.progress.reported = subject;
         preview.progress.reported_at = Utc::now();
     }
 
-    async fn send(&self, preview: &StoredPreview) -> Result<(), String> {
+    /// Returns the commit that was last reported, if it is still pending and no pull request will report its result.
+    fn superseded_commit<'p>(&self, preview: &'p StoredPreview) -> Option<&'p str> {
+        let (commit, description) = preview.progress.reported.split_once(' ')?;
+        let results = [PreviewState::Ready, PreviewState::Failed].map(|state| Status::Preview(state).description());
+        let is_head = self.heads.iter().any(|head| head == commit);
+        (!is_head && !results.contains(&description)).then_some(commit)
+    }
+
+    async fn send(&self, preview: &StoredPreview, commit: &str, status: Status) -> Result<(), String> {
+        let sent = tokio::time::timeout(REQUEST_TIMEOUT, self.post(preview, commit, status)).await;
+        sent.map_err(|_| "the provider does not answer")?
+    }
+
+    async fn post(&self, preview: &StoredPreview, commit: &str, status: Status) -> Result<(), String> {
         let origin = &self.parent.origin;
         let provider = preview.request.provider.as_str();
         let repository = web_address(&origin.status_url).ok_or("the repository's address is invalid")?;
-        let state = match preview.progress.state {
-            PreviewState::Ready => "success",
-            PreviewState::Failed if provider == "GitLab" => "failed",
-            PreviewState::Failed => "failure",
-            PreviewState::Preparing | PreviewState::Building if provider == "GitLab" => "running",
-            _ => "pending",
-        };
+        let state = status.state_at(provider);
 
         let mut body = json!({
             "state": state,
             "context": format!("flynn/{}", self.parent.owned.app.name),
-            "description": description(preview.progress.state),
+            "description": status.description(),
             "target_url": self.link(preview).await.map_err(|err| err.to_string())?,
         });
         // GitLab looks for a branch with the commit, and the commit of a fork is on none. Naming the branch of another request
@@ -77,7 +100,7 @@ impl<'a> Reporter<'a> {
             body["ref"] = json!(format!("refs/merge-requests/{}/head", preview.request.number.unwrap_or_default()));
         }
 
-        let request = Request::post(endpoint(provider, &repository, &preview.request.commit))
+        let request = Request::post(endpoint(provider, &repository, commit))
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::AUTHORIZATION, format!("Bearer {}", origin.status_token.expose()));
         let request = request.body(body.to_string().into()).map_err(|err| err.to_string())?;
@@ -102,14 +125,30 @@ impl<'a> Reporter<'a> {
     }
 }
 
-/// Everybody who can see the repository reads this, so it has no details.
-fn description(state: PreviewState) -> &'static str {
-    match state {
-        PreviewState::Waiting | PreviewState::Deleting => "The preview is waiting",
-        PreviewState::NeedsApproval => "A member of the team has to approve this commit",
-        PreviewState::Preparing | PreviewState::Building => "The preview is being deployed",
-        PreviewState::Ready => "The preview is ready",
-        PreviewState::Failed => "The preview has failed",
+impl Status {
+    fn state_at(self, provider: &str) -> &'static str {
+        match (self, provider) {
+            (Self::Preview(PreviewState::Ready), _) => "success",
+            (Self::Preview(PreviewState::Failed), "GitLab") => "failed",
+            (Self::Preview(PreviewState::Failed), _) => "failure",
+            (Self::Preview(PreviewState::Preparing | PreviewState::Building), "GitLab") => "running",
+            (Self::Preview(_), _) => "pending",
+            (Self::Superseded, "GitLab") => "canceled",
+            // GitHub has no neutral state, and a success would let a commit that never ran pass a required check.
+            (Self::Superseded, _) => "error",
+        }
+    }
+
+    /// Everybody who can see the repository reads this, so it has no details. `Progress::reported` stores it.
+    fn description(self) -> &'static str {
+        match self {
+            Self::Preview(PreviewState::Waiting | PreviewState::Deleting) => "The preview is waiting",
+            Self::Preview(PreviewState::NeedsApproval) => "A member of the team has to approve this commit",
+            Self::Preview(PreviewState::Preparing | PreviewState::Building) => "The preview is being deployed",
+            Self::Preview(PreviewState::Ready) => "The preview is ready",
+            Self::Preview(PreviewState::Failed) => "The preview has failed",
+            Self::Superseded => "A newer commit has replaced this one",
+        }
     }
 }
 

@@ -73,7 +73,7 @@ async fn review(api: &ApiState, id: AppUuid) -> Result<bool> {
 
     let Some(parent) = &parent else { return Ok(is_busy) };
     let seeds = &Seeds::of(api, parent).await?;
-    let mut reporter = status::Reporter::new(api, parent);
+    let mut reporter = status::Reporter::new(api, parent, &remaining);
     for before in remaining {
         let has_room = apps < parent.settings.max.into();
         let mut preview = match (Lifecycle { api, parent, seeds, has_room, preview: before.clone() }).advance().await {

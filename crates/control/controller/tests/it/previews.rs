@@ -1,13 +1,18 @@
 //! Previews from the payloads that GitHub and GitLab publish, up to their builds.
 
+use std::sync::{Arc, Mutex};
+
 use aws_lc_rs::hmac;
+use axum::Json;
+use axum::extract::Path;
 use axum::http::Method;
 use flynn_test_controller::{Company, MARKER, Response};
-use flynn_test_support::install;
+use flynn_test_support::{install, timeout, wait};
 use flynn_types::controller::App;
 use flynn_types::preview::{PreviewState, Previews};
 use flynn_types::source::{BuildAssignment, Repository};
 use serde_json::{Value, json};
+use tokio_util::task::AbortOnDropHandle;
 
 const PREVIEWS: &str = "/apps/shop/previews";
 const SETTINGS: &str = "/apps/shop/preview-settings";
@@ -51,6 +56,15 @@ impl Shop {
         self.company.controller.raw(Method::POST, path, &headers, &body).await
     }
 
+    /// Pushes the commit whose id repeats `digit` to a pull request at GitHub.
+    async fn push(&self, number: u32, digit: &str) {
+        let [mut event] = github(["synchronize"]);
+        event["number"] = number.into();
+        event["pull_request"]["number"] = number.into();
+        event["pull_request"]["head"]["sha"] = digit.repeat(40).into();
+        self.deliver(&event).await.says(200, "was requested");
+    }
+
     async fn shows(&self, text: &str) {
         self.company.controller.wait_for_text(PREVIEWS, text).await;
     }
@@ -61,6 +75,40 @@ impl Shop {
 
     async fn states(&self) -> Vec<PreviewState> {
         self.company.controller.get(PREVIEWS).await.json::<Previews>().previews.iter().map(|it| it.state).collect()
+    }
+}
+
+/// A stub of GitHub that records the first digit of the commit and the state of each status.
+struct Provider {
+    statuses: Arc<Mutex<Vec<String>>>,
+    _serving: AbortOnDropHandle<()>,
+}
+
+impl Provider {
+    async fn of(shop: &Shop) -> Self {
+        let statuses = Arc::new(Mutex::new(Vec::new()));
+        let shared = Arc::clone(&statuses);
+        let record = async move |Path(commit): Path<String>, Json(status): Json<Value>| {
+            shared.lock().unwrap().push(format!("{commit:.1} {}", status["state"].as_str().unwrap()));
+        };
+        let router = axum::Router::new().route("/api/v3/repos/web/shop/statuses/{commit}", axum::routing::post(record));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/web/shop", listener.local_addr().unwrap());
+        let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
+
+        let controller = &shop.company.controller;
+        controller.put("/notification-settings", &json!({ "allowed_networks": ["127.0.0.1"] })).await.says(200, "");
+        controller.put("/apps/shop/preview-token", &json!({ "token": "token", "url": url })).await.empty();
+        Self { statuses, _serving: AbortOnDropHandle::new(serving) }
+    }
+
+    /// Waits for a status, and returns all statuses so far.
+    async fn wait_for(&self, expected: &str) -> Vec<String> {
+        wait::until(expected, timeout::seconds(30), async || {
+            let statuses = self.statuses.lock().unwrap().clone();
+            statuses.iter().any(|status| status == expected).then_some(statuses)
+        })
+        .await
     }
 }
 
@@ -193,4 +241,44 @@ async fn a_token_is_never_shown_and_goes_to_no_private_address_that_is_not_allow
 
     shop.shows("is private or part of the platform").await;
     assert!(!shop.company.controller.get(PREVIEWS).await.text().contains(MARKER));
+}
+
+#[tokio::test]
+async fn pushing_during_a_build_ends_the_pending_status_of_the_earlier_commit() {
+    let shop = Shop::with_previews(json!({})).await;
+    let provider = Provider::of(&shop).await;
+    shop.push(2, "a").await;
+    provider.wait_for("a pending").await;
+
+    shop.push(2, "b").await;
+
+    assert_eq!(provider.wait_for("b pending").await, ["a pending", "a error", "b pending"]);
+}
+
+#[tokio::test]
+async fn pushing_after_a_build_keeps_the_result_of_the_earlier_commit() {
+    let shop = Shop::with_previews(json!({})).await;
+    let provider = Provider::of(&shop).await;
+    shop.push(2, "a").await;
+    shop.shows("building").await;
+    shop.company.execute("UPDATE builds SET state = 'succeeded'").await;
+    provider.wait_for("a success").await;
+
+    shop.push(2, "b").await;
+
+    assert_eq!(provider.wait_for("b pending").await, ["a pending", "a success", "b pending"]);
+}
+
+#[tokio::test]
+async fn pushing_keeps_the_status_of_a_commit_that_another_pull_request_still_has() {
+    let shop = Shop::with_previews(json!({})).await;
+    let provider = Provider::of(&shop).await;
+    shop.push(2, "a").await;
+    shop.push(3, "a").await;
+    provider.wait_for("a pending").await;
+
+    shop.push(2, "b").await;
+
+    let statuses = provider.wait_for("b pending").await;
+    assert!(statuses.iter().all(|status| status.ends_with("pending")), "{statuses:?}");
 }
