@@ -31,7 +31,7 @@ Options:
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Outlasts the restart of a controller, a failover of its database, and the replacement of controllers in an update.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const OUTAGE_HINT: &str = "the cluster continues it, and `flynn operation follow` shows the result";
 const ROLLED_BACK_HINT: &str = "that version does not continue it; if the app is stopped, start it with `flynn scale`";
 

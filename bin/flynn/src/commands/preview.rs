@@ -1,10 +1,11 @@
 //! `flynn preview`
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flynn_controller_client::Client;
 use flynn_types::preview::{PreviewData, PreviewSettings, PreviewState, Previews, StatusToken};
 
+use super::operation::OUTAGE_TIMEOUT;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{self, escape_controls};
@@ -85,6 +86,28 @@ async fn read(controller: &Client, app: &str) -> Result<Previews, Failure> {
         Some(previews) => Ok(previews),
         None if controller.app(app).await?.is_none() => Err(deploy::app_not_found(controller, app).await),
         None => Err(Failure::outdated_cluster("run previews")),
+    }
+}
+
+/// Pauses, and reads the previews again. Waits for a controller that is restarting.
+async fn poll(controller: &Client, app: &str) -> Result<Previews, Failure> {
+    let deadline = Instant::now() + OUTAGE_TIMEOUT;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let reason = match controller.previews(app).await {
+            Ok(Some(previews)) => return Ok(previews),
+            Ok(None) if matches!(controller.app(app).await, Ok(None)) => {
+                return Err(deploy::app_not_found(controller, app).await);
+            }
+            Ok(None) => "the controller is of an earlier version".to_owned(),
+            Err(err) if err.is_retryable() => err.to_string(),
+            Err(err) => return Err(err.into()),
+        };
+
+        if Instant::now() > deadline {
+            let failure = Failure::new(format!("cannot follow the previews of {app} any more: {reason}"));
+            return Err(failure.hint("`flynn preview` shows the result when the controller is back"));
+        }
     }
 }
 
@@ -182,8 +205,7 @@ async fn follow(controller: &Client, app: &str, name: &str) -> Result<(), Failur
     output::message(&format!("The preview {name} is requested, and continues if you leave."));
     let mut shown = String::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let all = read(controller, app).await?;
+        let all = poll(controller, app).await?;
         let preview = all.previews.iter().find(|preview| preview.name == name);
         let preview = preview.ok_or_else(|| Failure::new(format!("the preview {name} was deleted")))?;
 
@@ -207,14 +229,14 @@ async fn refresh_seed(controller: &Client, app: &str) -> Result<(), Failure> {
     controller.refresh_seed(app).await?;
     output::message("Copying the data. That continues if you leave.");
     loop {
-        let seed = read(controller, app).await?.seed;
+        let seed = poll(controller, app).await?.seed;
         if seed.is_refreshing {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        } else if seed.error.is_empty() {
-            return output::print_line("New previews start with the new seed.");
-        } else {
+            continue;
+        }
+        if !seed.error.is_empty() {
             return Err(failure(&seed.error));
         }
+        return output::print_line("New previews start with the new seed.");
     }
 }
 

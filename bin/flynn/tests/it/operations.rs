@@ -17,6 +17,10 @@ type Script<'a> = [(&'static str, &'a [Value])];
 
 /// Runs a command for the app `shop`. Also returns the requests that change something.
 pub(crate) async fn against(script: &Script<'_>, words: &[&str]) -> (CommandOutput, Vec<String>) {
+    against_with(script, words, &[]).await
+}
+
+async fn against_with(script: &Script<'_>, words: &[&str], env: &[(&str, &str)]) -> (CommandOutput, Vec<String>) {
     let responses: Vec<_> = script.iter().map(|(line, all)| (*line, VecDeque::from(all.to_vec()))).collect();
     let state = Arc::new(Mutex::new((responses, Vec::new())));
     let shared = Arc::clone(&state);
@@ -41,7 +45,7 @@ pub(crate) async fn against(script: &Script<'_>, words: &[&str]) -> (CommandOutp
 
     let home = Home::new();
     home.add_clusters(&[("default", &url, "")]);
-    let output = home.flynn_with(words, &[("FLYNN_APP", "shop")], "").await;
+    let output = home.flynn_with(words, &[&[("FLYNN_APP", "shop")], env].concat(), "").await;
     (output, std::mem::take(&mut state.lock().await.1))
 }
 
@@ -120,4 +124,18 @@ async fn a_restore_in_a_pipe_prints_only_where_the_old_copy_is() {
 
     output.assert_eq(0, "", "The old copy stays attached.\n");
     assert_eq!(changes, ["POST /apps/shop/resources/old/restore"]);
+}
+
+#[tokio::test]
+async fn creating_a_preview_outlasts_a_restart_of_the_controller() {
+    let ready = json!({ "previews": [{ "name": "cart", "state": "ready", "url": "https://shop-cart.example.com" }] });
+    // The outage lasts longer than the retries of one request.
+    let responses = [vec![json!({})], vec![json!(503); 12], vec![ready]].concat();
+    let script: &Script<'_> =
+        &[("POST /apps/shop/previews", &[json!({ "name": "cart" })]), ("GET /apps/shop/previews", &responses)];
+
+    let (output, _) = against_with(script, &["preview", "create", "cart"], &[("FLYNN_TIMEOUT", "1")]).await;
+
+    let message = "The preview cart is requested, and continues if you leave.\n";
+    output.assert_eq(0, "https://shop-cart.example.com\n", message);
 }
