@@ -37,13 +37,16 @@ static PAYLOADS: Semaphore = Semaphore::const_new(8);
 static WAITING_ROOM: Semaphore = Semaphore::const_new(256);
 const BYTES_PER_PERMIT: usize = 256 << 10;
 
-/// A kind of object that has a webhook. The id is the last part of that webhook's path.
-pub trait Recipient: 'static {
+/// An object that has a webhook.
+pub trait Recipient: Send + Sized + 'static {
+    /// The id is the last part of the webhook's path.
+    fn load(api: &ApiState, id: Uuid) -> impl Future<Output = Result<Self>> + Send;
+
     /// Returns the secret with which the provider signs its requests.
-    fn secret(api: &ApiState, id: Uuid) -> impl Future<Output = Result<String>> + Send;
+    fn secret(&self) -> &str;
 
     /// Returns a sentence for the provider's list of deliveries.
-    fn handle(api: &ApiState, id: Uuid, event: &Event<'_>) -> impl Future<Output = Result<&'static str>> + Send;
+    fn handle(self, api: &ApiState, event: &Event<'_>) -> impl Future<Output = Result<&'static str>> + Send;
 }
 
 /// A complete request, whose signature is not checked yet.
@@ -60,9 +63,10 @@ pub async fn receive<R: Recipient>(State(api): State<ApiState>, Path(id): Path<S
 }
 
 async fn accept<R: Recipient>(api: ApiState, id: String, request: Request) -> Result<Response> {
-    // The payload for an unknown webhook is not even read.
+    // The payload for an unknown webhook is not even read. Each attempt loads the recipient again, because its secret or
+    // its protection may have changed during the upload or an outage.
     let recipient_id = store::parse_uuid(&id)?;
-    if let Err(err) = within(DATABASE_TIMEOUT, R::secret(&api, recipient_id)).await {
+    if let Err(err) = within(DATABASE_TIMEOUT, R::load(&api, recipient_id)).await {
         let response = err.into_response();
         if !response.status().is_server_error() {
             return Ok(response);
@@ -118,9 +122,9 @@ async fn attempt<R: Recipient>(api: &ApiState, request: &WebhookRequest) -> Resp
 }
 
 async fn deliver<R: Recipient>(api: &ApiState, request: &WebhookRequest) -> Result<&'static str> {
-    let secret = R::secret(api, request.recipient_id).await?;
-    let event = webhook::authenticate(&request.head.headers, &request.body, &secret)?;
-    R::handle(api, request.recipient_id, &event).await
+    let recipient = R::load(api, request.recipient_id).await?;
+    let event = webhook::authenticate(&request.head.headers, &request.body, recipient.secret())?;
+    recipient.handle(api, &event).await
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {

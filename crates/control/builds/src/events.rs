@@ -14,21 +14,31 @@ use crate::queue;
 use crate::webhook::{Delivery, Event};
 
 /// An app with a repository of its own.
-pub(crate) struct ConnectedApp;
+pub(crate) struct ConnectedApp {
+    connection: Connection,
+    owned: OwnedApp,
+}
 
 impl Recipient for ConnectedApp {
-    async fn secret(api: &ApiState, id: Uuid) -> Result<String> {
-        let (connection, _) = find(api, id).await?;
-        Ok(connection.signing_key.expose().clone())
+    async fn load(api: &ApiState, id: Uuid) -> Result<Self> {
+        let sql = &mut *api.sql().await?;
+        let connection = store::repository::get(sql, id).await?;
+        let owned = store::access::find(sql, &connection.app_id.to_string()).await?;
+        audit::concerns_app(&owned, false);
+        Ok(Self { connection, owned })
     }
 
-    async fn handle(api: &ApiState, id: Uuid, event: &Event<'_>) -> Result<&'static str> {
-        let (connection, owned) = find(api, id).await?;
+    fn secret(&self) -> &str {
+        self.connection.signing_key.expose()
+    }
+
+    async fn handle(self, api: &ApiState, event: &Event<'_>) -> Result<&'static str> {
+        let Self { connection, owned } = self;
         let RepositorySettings { url, branch, .. } = connection.settings;
 
         let mut change = api.change().await?;
         let for_previews = update_previews(&mut change, &owned, &url, &branch, event).await?;
-        let outcome = match Delivery::of(event, &branch)? {
+        let outcome = match Delivery::of(event, &branch) {
             Delivery::Ignored(reason) => for_previews.unwrap_or(reason),
             Delivery::Push { .. } if owned.is_protected && !connection.is_from_admin => {
                 "Nothing was deployed: the app is protected, so an admin has to connect the repository again."
@@ -55,14 +65,6 @@ impl Recipient for ConnectedApp {
     }
 }
 
-async fn find(api: &ApiState, id: Uuid) -> Result<(Connection, OwnedApp)> {
-    let sql = &mut *api.sql().await?;
-    let connection = store::repository::get(sql, id).await?;
-    let owned = store::access::find(sql, &connection.app_id.to_string()).await?;
-    audit::concerns_app(&owned, false);
-    Ok((connection, owned))
-}
-
 /// Opens, updates or closes a preview of a parent that runs `branch`. Returns a sentence if the event is about a preview.
 pub async fn update_previews(
     change: &mut Change,
@@ -75,7 +77,7 @@ pub async fn update_previews(
         return request_preview(change, parent, url, branch, pull_request).await.map(Some);
     }
 
-    let Some(push) = event.push()? else { return Ok(None) };
+    let Some(push) = &event.push else { return Ok(None) };
     let has_preview = store::preview::follow_branch(change.sql(), parent.id, &push.branch, push.is_deletion).await?;
     Ok(has_preview.then_some("The branch's preview follows this push."))
 }

@@ -49,6 +49,8 @@ pub struct Event<'a> {
     pub(crate) provider: &'static str,
     pub(crate) name: &'a str,
     json: Cow<'a, [u8]>,
+    /// `None` for another kind of event.
+    pub(crate) push: Option<Push>,
 }
 
 /// A push to any branch.
@@ -73,7 +75,10 @@ pub(crate) fn authenticate<'a>(headers: &'a HeaderMap, body: &'a [u8], secret: &
     });
     let (provider, event, _) =
         authentic.ok_or_else(|| forbidden("the signature is missing or wrong: check the webhook's secret"))?;
-    Ok(Event { provider, name: headers[event].to_str().unwrap_or_default(), json })
+
+    let mut event = Event { provider, name: headers[event].to_str().unwrap_or_default(), json, push: None };
+    event.push = event.parse_push()?;
+    Ok(event)
 }
 
 impl Event<'_> {
@@ -87,8 +92,7 @@ impl Event<'_> {
         format!("{} user {login}", self.provider)
     }
 
-    /// Returns `None` for another kind of event.
-    pub(crate) fn push(&self) -> Result<Option<Push>> {
+    fn parse_push(&self) -> Result<Option<Push>> {
         if !["push", "Push Hook", "delete"].contains(&self.name) {
             return Ok(None);
         }
@@ -105,13 +109,13 @@ impl Event<'_> {
 }
 
 impl Delivery {
-    pub fn of(event: &Event<'_>, branch: &str) -> Result<Self> {
-        Ok(match event.push()? {
+    pub fn of(event: &Event<'_>, branch: &str) -> Self {
+        match &event.push {
             None => Self::Ignored("The webhook works, but this event is no push."),
             Some(push) if push.branch != branch => Self::Ignored("The push was to another branch."),
             Some(push) if push.is_deletion => Self::Ignored("The branch was deleted."),
-            Some(push) => Self::Push { author: push.author },
-        })
+            Some(push) => Self::Push { author: push.author.clone() },
+        }
     }
 }
 

@@ -110,33 +110,40 @@ async fn unfollow(State(api): State<ApiState>, caller: Caller, Path(name): Path<
 }
 
 /// A project that follows a branch.
-struct Follower;
+struct Follower {
+    project: StoredProject,
+    followed: StoredBranch,
+}
 
 impl Recipient for Follower {
-    async fn secret(api: &ApiState, id: Uuid) -> Result<String> {
+    async fn load(api: &ApiState, id: Uuid) -> Result<Self> {
         let project = StoredProject::get(&mut *api.sql().await?, id).await?;
-        Ok(project.branch.ok_or(Error::NotFound)?.signing_key)
+        let followed = project.branch.clone().ok_or(Error::NotFound)?;
+        Ok(Self { project, followed })
     }
 
-    async fn handle(api: &ApiState, id: Uuid, event: &Event<'_>) -> Result<&'static str> {
+    fn secret(&self) -> &str {
+        &self.followed.signing_key
+    }
+
+    async fn handle(self, api: &ApiState, event: &Event<'_>) -> Result<&'static str> {
+        let StoredBranch { url, branch, .. } = &self.followed;
         let mut change = api.change().await?;
-        let project = StoredProject::get(change.sql(), id).await?;
-        let StoredBranch { url, branch, .. } = project.branch.as_ref().ok_or(Error::NotFound)?;
 
         let mut for_previews = None;
-        for parent in project.preview_parents(change.sql()).await?.into_values() {
+        for parent in self.project.preview_parents(change.sql()).await?.into_values() {
             audit::concerns_app(parent, false);
             for_previews = flynn_builds::update_previews(&mut change, parent, url, branch, event).await?;
         }
 
-        let outcome = match Delivery::of(event, branch)? {
+        let outcome = match Delivery::of(event, branch) {
             Delivery::Ignored(reason) => for_previews.unwrap_or(reason),
             Delivery::Push { author } => {
                 let outcome = "The push waits to be applied.";
                 let update = sqlx::query(
                     "UPDATE projects SET pushed_by = $2, push_count = push_count + 1, last_push = $3 WHERE id = $1",
                 );
-                update.bind(id).bind(author).bind(outcome).execute(change.sql()).await?;
+                update.bind(self.project.id).bind(author).bind(outcome).execute(change.sql()).await?;
                 outcome
             }
         };
