@@ -4,6 +4,7 @@ import { Link } from "react-router";
 import { ofApp, POLL, useApi } from "../api/client";
 import { useApp } from "../app/useApp";
 import { PreviewsLink } from "../projects/PreviewsLink";
+import { ofProject } from "../projects/useProject";
 import { appPath } from "../shell/places";
 import { Empty, Loaded } from "../ui/States";
 import { EditSettings } from "./SettingsSection";
@@ -24,12 +25,18 @@ export function PreviewsOff() {
 
 function ProjectOffer() {
   const app = useApp();
-  const query = useApi("get", "/projects", {}, POLL);
+  // An app does not name its project. The list of all projects is expensive, so only the app's project is polled.
+  const projects = useApi("get", "/projects", {});
+  const listed = projects.data?.find(({ apps }) => apps.some(({ summary }) => summary.id === app.id));
+  const polled = useApi("get", "/projects/{project}", ofProject(listed ?? { name: "" }), {
+    ...POLL,
+    enabled: listed !== undefined,
+  });
+  const project = polled.data ?? listed;
 
   return (
-    <Loaded query={query}>
-      {(projects) => {
-        const project = projects.find(({ apps }) => apps.some(({ summary }) => summary.id === app.id));
+    <Loaded query={projects}>
+      {() => {
         if (project?.preview_parent && project.preview_parent !== app.name) {
           return (
             <Empty icon={GitPullRequest} title="Another app has the previews">

@@ -234,7 +234,7 @@ async fn turn_on(
     }
 
     let mut change = api.change().await?;
-    let owned = store::access::get(change.sql(), app.uuid()?).await?;
+    let owned = lock_app(&mut change, &app).await?;
     let origin = origin_to_change(&mut change, &caller, &owned).await?.ok_or_else(|| invalid("", NO_REPOSITORY))?;
     if let Some((project, _)) = &origin.project {
         let parents = project.preview_parents(change.sql()).await?;
@@ -247,31 +247,37 @@ async fn turn_on(
     }
     audit::describe(format!("Turn previews on, with {} data", settings.data));
 
-    save_settings(&api, change, &caller, &app, Some(&settings)).await
+    save_settings(&api, change, &caller, &owned, Some(origin), Some(&settings)).await
 }
 
 async fn turn_off(State(api): State<ApiState>, caller: Caller, Authorized(app): Authorized) -> Result<()> {
-    save_settings(&api, api.change().await?, &caller, &app, None).await
+    let mut change = api.change().await?;
+    let owned = lock_app(&mut change, &app).await?;
+    let origin = origin_to_change(&mut change, &caller, &owned).await?;
+    save_settings(&api, change, &caller, &owned, origin, None).await
 }
 
+async fn lock_app(change: &mut Change, app: &App) -> Result<OwnedApp> {
+    let app = store::app::lock(change.sql(), &app.id).await?;
+    let owned = store::access::get(change.sql(), app.uuid()?).await?;
+    Ok(OwnedApp { app, ..owned })
+}
+
+/// `owned` must come from [`lock_app`], so that no other change of the app is lost.
 async fn save_settings(
     api: &ApiState,
     mut change: Change,
     caller: &Caller,
-    app: &App,
+    owned: &OwnedApp,
+    origin: Option<Origin>,
     settings: Option<&PreviewSettings>,
 ) -> Result<()> {
-    let old = store::app::lock(change.sql(), &app.id).await?;
-    let owned = store::access::get(change.sql(), app.uuid()?).await?;
-    let origin = origin_to_change(&mut change, caller, &owned).await?;
-
-    let mut new = old.clone();
+    let mut new = owned.app.clone();
     PreviewSettings::write(settings, &mut new.meta);
-    apps::check_preview_rights(change.sql(), caller, &old, &new).await?;
-    apps::save(api, &mut change, &old, &new).await?;
+    apps::check_preview_rights(change.sql(), caller, &owned.app, &new).await?;
+    apps::save(api, &mut change, &owned.app, &new).await?;
 
-    if let Some(origin) = origin.filter(|origin| origin.apps(&owned).iter().all(|app| caller.may(Action::Manage, app)))
-    {
+    if let Some(origin) = origin.filter(|origin| origin.apps(owned).iter().all(|app| caller.may(Action::Manage, app))) {
         origin.approve(change.sql(), settings).await?;
     }
     commit(api, change).await

@@ -8,6 +8,7 @@ use flynn_project_file::app_name;
 use flynn_projects::StoredProject;
 use flynn_store::{self as store, AppUuid, Change, HasUuid as _, Result};
 use flynn_types::controller::{App, Schedule};
+use flynn_types::operation::OperationState;
 use flynn_types::preview::PreviewState;
 use flynn_types::source::{BuildState, Source, SourceKind};
 use uuid::Uuid;
@@ -188,22 +189,24 @@ impl Lifecycle<'_> {
 
     async fn watch_apply(&mut self, app_id: AppUuid, project_id: Uuid, plan_id: Uuid) -> Result<()> {
         let sql = &mut *self.api.sql().await?;
-        let mut outcome = set_up::outcome(sql, app_id, plan_id).await?;
+        let mut operation = flynn_operations::find(sql, app_id.0, plan_id).await.map_err(request_error)?;
+        let warning = operation.messages.pop();
         let mut activity = READING_FILES.to_owned();
 
         let project = StoredProject::get(sql, project_id).await?;
         let own_apply = project.operation.filter(|_| project.operation != self.preview.progress.earlier_apply);
         if let Some((owner, id)) = own_apply {
-            outcome = set_up::outcome(sql, AppUuid(owner), id).await?;
+            operation = flynn_operations::find(sql, owner, id).await.map_err(request_error)?;
             activity = format!("`flynn project wait {}` follows the apply", project.name);
         }
 
-        let warning = flynn_operations::find(sql, app_id.0, plan_id).await.map_err(request_error)?.messages.pop();
-        match (outcome, warning) {
-            (None, _) => self.set(PreviewState::Building, activity),
-            (Some(Ok(())), warning) => self.set(PreviewState::Ready, warning.unwrap_or_default()),
-            (Some(Err(error)), Some(warning)) => self.set(PreviewState::Failed, format!("{error}\n{warning}")),
-            (Some(Err(error)), None) => self.set(PreviewState::Failed, error),
+        match operation.state {
+            OperationState::Running | OperationState::Undoing => self.set(PreviewState::Building, activity),
+            OperationState::Succeeded => self.set(PreviewState::Ready, warning.unwrap_or_default()),
+            OperationState::Failed | OperationState::Cancelled => match warning {
+                Some(warning) => self.set(PreviewState::Failed, format!("{}\n{warning}", operation.error)),
+                None => self.set(PreviewState::Failed, operation.error),
+            },
         }
         Ok(())
     }

@@ -3,10 +3,9 @@
 use flynn_core::releases;
 use flynn_project_file::app_name;
 use flynn_projects::{StoredProject, previews};
-use flynn_store::{self as store, AppUuid, Change, Error, HasUuid as _, Result};
+use flynn_store::{self as store, Change, HasUuid as _, Result};
 use flynn_types::controller::{App, Release};
 use sqlx::PgConnection;
-use uuid::Uuid;
 
 use crate::routes::{self, Routes};
 use crate::{child, variables};
@@ -62,12 +61,4 @@ pub(crate) async fn begin_app(
         routes.add(&mut change, counterpart, &app).await?;
     }
     Ok((change, app))
-}
-
-/// A project vanishes by itself after its last app.
-pub(crate) async fn app_ids(sql: &mut PgConnection, id: Uuid) -> Result<Vec<AppUuid>> {
-    match StoredProject::get(sql, id).await {
-        Err(Error::NotFound) => Ok(Vec::new()),
-        found => Ok(found?.members.values().map(|member| member.owned.id).collect()),
-    }
 }

@@ -113,7 +113,7 @@ async fn plan_and_start(api: &ApiState, attempt: &Attempt, notes: Notes) -> Resu
 
     let mut change = api.change().await?;
     routes.add_shared_paths(&mut change, original, plan.project()).await?;
-    let apps = project::app_ids(change.sql(), notes.project_id).await?;
+    let apps = flynn_projects::previews::app_ids(change.sql(), notes.project_id).await?;
     child::copy_host_keys(change.sql(), parent, &apps).await?;
     if !plan.missing_variables().is_empty() {
         let names = plan.missing_variables().join(", ");

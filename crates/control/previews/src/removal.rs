@@ -7,9 +7,9 @@ use flynn_store::{self as store, Result};
 use flynn_types::preview::PreviewState;
 use sqlx::PgConnection;
 
+use crate::child;
 use crate::parent::Parent;
 use crate::table::{Progress, StoredPreview};
-use crate::{child, project};
 
 /// Closes a preview whose time is over, and purges the apps of a closed one. Returns whether the preview is still wanted.
 pub(crate) async fn remove_if_over(
@@ -55,7 +55,7 @@ pub(crate) async fn remove_if_over(
 /// Returns the apps of a preview that still exist.
 pub(crate) async fn apps_of(sql: &mut PgConnection, preview: &StoredPreview) -> Result<Vec<OwnedApp>> {
     let ids = match preview.progress.project_id {
-        Some(id) => project::app_ids(sql, id).await?,
+        Some(id) => flynn_projects::previews::app_ids(sql, id).await?,
         None => Vec::from_iter(preview.app_id),
     };
     store::access::get_all(sql, &ids).await

@@ -24,6 +24,12 @@ pub async fn project_of(sql: &mut PgConnection, app_id: AppUuid) -> Result<Optio
     Ok(project.has_code_for(&service).then_some((project, service)))
 }
 
+/// Returns the ids of a project's apps. A project that is gone has none.
+pub async fn app_ids(sql: &mut PgConnection, id: Uuid) -> Result<Vec<AppUuid>> {
+    let select = sqlx::query_scalar("SELECT id FROM project_members WHERE project_id = $1 ORDER BY service");
+    Ok(select.bind(id).fetch_all(sql).await?)
+}
+
 /// Returns a valid name for a project that ends with `suffix`.
 pub fn name(parent: &StoredProject, suffix: &str) -> String {
     let room = MAX_NAME_LEN.saturating_sub(suffix.len() + 1);

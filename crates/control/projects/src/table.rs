@@ -142,7 +142,7 @@ impl StoredProject {
         })
     }
 
-    pub async fn require(&self, sql: &mut PgConnection, caller: &Caller, action: Action) -> Result<()> {
+    pub(crate) async fn require(&self, sql: &mut PgConnection, caller: &Caller, action: Action) -> Result<()> {
         for member in self.members.values() {
             caller.require_on(sql, action, &member.owned).await?;
         }
@@ -160,7 +160,7 @@ impl StoredProject {
         caller.require_in_team(sql, Role::Developer, &self.team).await
     }
 
-    pub fn member(&self, service: &str) -> Result<&Member> {
+    pub(crate) fn member(&self, service: &str) -> Result<&Member> {
         Ok(self.members.get(service).ok_or_else(|| ApiError::conflict(format!("the app of {service} was deleted")))?)
     }
 
