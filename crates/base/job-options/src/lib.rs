@@ -20,6 +20,9 @@ pub const VARIABLE: &str = "FLYNN_JOB_OPTIONS";
 /// instead of running it without its volumes.
 pub const COMMAND_PLACEHOLDER: &str = "command-of-project";
 
+/// A job with this variable has a route only to the network of the cluster's containers.
+pub const NO_DEFAULT_ROUTE: &str = "FLYNN_NO_DEFAULT_ROUTE";
+
 /// The variable in which a host lists the mounts of volumes that are still empty, one path on each line.
 pub const EMPTY_VOLUMES: &str = "FLYNN_EMPTY_VOLUMES";
 /// A job with empty volumes sees its image here, without the mounts that hide parts of it.

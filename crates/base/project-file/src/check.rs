@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use flynn_types::controller::check_app_name;
 use flynn_types::resource::Resources;
 
-use crate::description::{AppSpec, DATABASE_MARK, Description, Process, app_name};
+use crate::description::{AppSpec, DATABASE_MARK, Description, Process, app_name, referenced_databases};
 use crate::reader::{Position, Reader};
 use crate::units;
 
@@ -41,8 +41,8 @@ pub(crate) fn all(reader: &mut Reader<'_>) {
         }
         app.public |= !app.domains.is_empty();
         app.depends_on.extend(app.restart_with.iter().cloned());
-        for reference in app.env.values().flat_map(|value| value.split(DATABASE_MARK).skip(1).step_by(2)) {
-            app.databases.insert(reference.rsplit_once('.').unwrap_or_default().0.to_owned());
+        for value in app.env.values() {
+            app.databases.extend(referenced_databases(value).map(str::to_owned));
         }
     }
 

@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 /// Stands on both sides of a reference such as `db.url`, which is resolved only once the database exists.
 pub const DATABASE_MARK: char = '\u{fdd0}';
 
+/// Returns the names of the databases that a variable's value refers to.
+pub fn referenced_databases(value: &str) -> impl Iterator<Item = &str> {
+    let references = value.split(DATABASE_MARK).skip(1).step_by(2);
+    references.map(|reference| reference.rsplit_once('.').unwrap_or_default().0)
+}
+
 /// A project: apps that reach each other by the names in this file. Every text may refer to `${VARIABLE}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -31,7 +31,7 @@ pub use check::MIN_SECRET_LEN;
 pub use compose::health_args;
 pub use description::{
     AppSpec, Build, Command, DATABASE_MARK, Database, Description, Domain, Engine, FileSpec, Health, Process,
-    ScheduleSpec, Secret, Volume, app_name, slug,
+    ScheduleSpec, Secret, Volume, app_name, referenced_databases, slug,
 };
 pub use reader::{Input, Reading};
 

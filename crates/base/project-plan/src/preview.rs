@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_project_file::{AppSpec, DATABASE_MARK, Description};
+use flynn_project_file::{AppSpec, DATABASE_MARK, Description, referenced_databases};
 use flynn_types::preview::COMMIT_VARIABLE;
 use flynn_types::scaling::Sleep;
 
@@ -83,9 +83,7 @@ pub fn variables_for_mask(goal: &Goal, seed: &Cluster, service: &str) -> BTreeMa
     let mut env = BTreeMap::new();
     for (name, value) in goal.description.apps.get(service).iter().flat_map(|app| &app.env) {
         let is_harmless = if value.contains(DATABASE_MARK) {
-            let mut references = value.split(DATABASE_MARK).skip(1).step_by(2);
-            references
-                .all(|reference| seed.database(service, reference.rsplit_once('.').unwrap_or_default().0).is_some())
+            referenced_databases(value).all(|database| seed.database(service, database).is_some())
         } else {
             !looks_secret(name, value) && !looks_like_an_address(name, value)
         };

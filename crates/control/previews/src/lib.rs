@@ -17,7 +17,8 @@
 //!
 //! **Invariant:** a commit from a fork is built only by the id that a person has approved, and gets none of the parent's variables.
 //! **Invariant:** the settings and the masking command come from the parent, never from the pull request.
-//! **Invariant:** no preview copies a seed before its masking command has succeeded, and that command cannot reach the parent's data.
+//! **Invariant:** no preview copies a seed before its masking command has succeeded.
+//! **Invariant:** that command gets no password of the parent's databases, and has no route out of the cluster.
 
 #![forbid(unsafe_code)]
 

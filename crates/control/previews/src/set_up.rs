@@ -11,6 +11,7 @@ use flynn_core::app_data::{AppData, attachments};
 use flynn_core::jobs::{self, JobPlan};
 use flynn_core::operations::{request_error, run_step};
 use flynn_core::{ApiState, releases, resources};
+use flynn_job_options::NO_DEFAULT_ROUTE;
 use flynn_operations::{Attempt, Kind, NewOperation, StepError};
 use flynn_store::{self as store, AppUuid, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, Release, ResourceAttachment, ResourceReq};
@@ -202,7 +203,7 @@ impl Step<'_> {
         let deployed = store::release::current_of(change.sql(), &self.parent.owned.app).await?.unwrap_or_default();
         let deployed = AppData::of(change.sql(), &self.parent.owned.app).await?.with_present_passwords(deployed);
 
-        // An inherited variable may name a real database outside of the cluster, which the masking command would destroy.
+        // An inherited variable may name a real database, which the masking command would destroy.
         let mut settings = self.parent.settings.clone();
         settings.inherit.retain(|_| !self.notes.is_seed);
 
@@ -221,6 +222,9 @@ impl Step<'_> {
         if self.notes.is_seed {
             // A masking command that somebody stops must not count as a success.
             release.env.insert(FAIL_IF_STOPPED.to_owned(), "true".to_owned());
+            // The code itself may know a real server, so no choice of variables is enough. Hosts are updated before
+            // controllers, so they know this variable.
+            release.env.insert(NO_DEFAULT_ROUTE.to_owned(), "true".to_owned());
             release.artifact_ids = deployed.artifact_ids;
             release.meta = deployed.meta;
             release.meta.remove(BORROWED_VOLUMES);

@@ -17,6 +17,8 @@ pub enum Access {
     Component,
     /// Only discoverd, at the bridge of the container's own host.
     Discovery,
+    /// Like [`Self::Discovery`], but the container has no route out of the containers' network.
+    Confined,
     /// Neither.
     Nothing,
 }
@@ -27,7 +29,7 @@ impl Access {
     fn mark(self) -> u8 {
         match self {
             Self::Platform | Self::Component => 1,
-            Self::Discovery => 2,
+            Self::Discovery | Self::Confined => 2,
             Self::Nothing => 3,
         }
     }

@@ -8,8 +8,8 @@ use flynn_types::id::JobId;
 use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage};
 use rtnetlink::{LinkUnspec, LinkVeth};
 
-use crate::kernel::{Netlink, change, default_route};
-use crate::{Access, KernelError, MacAddr, namespace};
+use crate::kernel::{Netlink, change, gateway_route};
+use crate::{Access, Ipv4Net, KernelError, MacAddr, namespace};
 
 /// The network settings of an attached container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub(crate) struct AttachSpec<'a> {
     pub(crate) ip: Ipv4Addr,
     pub(crate) prefix_len: u8,
     pub(crate) gateway: Ipv4Addr,
+    /// The network of the containers of all hosts.
+    pub(crate) network: Ipv4Net,
     pub(crate) mtu: u32,
     pub(crate) bridge: u32,
     pub(crate) access: Access,
@@ -101,8 +103,8 @@ async fn build(netlink: &Netlink, spec: &AttachSpec<'_>) -> Result<Attachment, A
             let link = inside.netlink.link("eth0").await?.ok_or_else(|| crate::bridge::missing("eth0"))?;
             inside.netlink.add_address(link.index, spec.ip, spec.prefix_len).await?;
             inside.netlink.set_link("eth0", change(link.index).up().build()).await?;
-            let route = default_route(spec.gateway, link.index);
-            inside.netlink.add_default_route(route).await
+            let destination = (spec.access == Access::Confined).then_some(spec.network);
+            inside.netlink.add_gateway_route(gateway_route(destination, spec.gateway, link.index)).await
         };
         // An alias cannot be set while creating an interface.
         let alias = async {

@@ -253,9 +253,9 @@ impl Netlink {
         added.map_err(|err| KernelError::from_netlink(format!("route {to}"), err))
     }
 
-    pub(crate) async fn add_default_route(&self, message: RouteMessage) -> Result<(), KernelError> {
+    pub(crate) async fn add_gateway_route(&self, message: RouteMessage) -> Result<(), KernelError> {
         let added = self.handle.route().add(message).replace().execute().await;
-        added.map_err(|err| KernelError::from_netlink("set the default route", err))
+        added.map_err(|err| KernelError::from_netlink("set the route through the gateway", err))
     }
 
     /// Succeeds if the route does not exist.
@@ -268,9 +268,13 @@ impl Netlink {
     }
 }
 
-/// A container's default route.
-pub(crate) fn default_route(gateway: Ipv4Addr, index: u32) -> RouteMessage {
-    RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).output_interface(index).scope(RouteScope::Universe).build()
+/// Returns a route through `gateway`. Without a destination, it is the default route.
+pub(crate) fn gateway_route(destination: Option<Ipv4Net>, gateway: Ipv4Addr, index: u32) -> RouteMessage {
+    let mut route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).output_interface(index);
+    if let Some(network) = destination {
+        route = route.destination_prefix(network.address(), network.prefix_len());
+    }
+    route.scope(RouteScope::Universe).build()
 }
 
 pub(crate) fn netlink_error(attempt: impl Into<String>, err: rtnetlink::Error) -> KernelError {

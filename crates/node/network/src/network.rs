@@ -208,7 +208,7 @@ impl Network {
     }
 
     /// Connects a job at its allocated address: creates a network namespace, pinned at `netns_path`, with `lo` and
-    /// `eth0` up and a default route. Leaves nothing behind on error.
+    /// `eth0` up and a route through the bridge. Leaves nothing behind on error.
     pub async fn attach(
         &self,
         job: &JobId,
@@ -223,6 +223,7 @@ impl Network {
                 ip,
                 prefix_len: state.lease.subnet_of(ip).prefix_len(),
                 gateway: state.lease.subnet_of(ip).first_host(),
+                network: state.lease.network,
                 mtu: state.mtu,
                 bridge: state.bridge,
                 access,

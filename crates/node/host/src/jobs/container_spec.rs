@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use flynn_container::{ContainerSpec, Limits};
 use flynn_identity::{Caller, Right};
-use flynn_job_options::{EMPTY_VOLUMES, JobOptions};
+use flynn_job_options::{EMPTY_VOLUMES, JobOptions, NO_DEFAULT_ROUTE};
 use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
 use flynn_types::build::KEEPS_WORKSPACE;
@@ -54,6 +54,7 @@ impl Runner {
             _ if is_build => Access::Nothing,
             Caller::Component(grant) if !grant.has(Right::ControlHosts) => Access::Component,
             Caller::Component(_) | Caller::SystemApp | Caller::Host => Access::Platform,
+            _ if job.job.config.env.contains_key(NO_DEFAULT_ROUTE) => Access::Confined,
             Caller::AppJob { .. } | Caller::Stranger => Access::Discovery,
         };
         let attached = async {

@@ -60,6 +60,7 @@ fn the_apis_of_hosts_and_of_discovery_are_for_the_platform() {
         ("scheduler", Access::Platform, &apis[..]),
         ("blobstore", Access::Component, &apis[..]),
         ("shop", Access::Discovery, &apis[..1]),
+        ("mask", Access::Confined, &apis[..1]),
         ("build", Access::Nothing, &[]),
     ] {
         let container = one.container_with(name, access);
