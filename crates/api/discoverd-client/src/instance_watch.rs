@@ -94,11 +94,13 @@ impl InstanceWatch {
             }
 
             // Either stream may be ahead of the other, so both must show that the service is empty.
-            if occupancy == Occupancy::Empty && self.view().instances.is_empty() && self.view().leader.is_none() {
-                self.connection = None;
+            if occupancy == Occupancy::Empty && self.view().instances.is_empty() {
+                // The server does not announce the end of a leader that was appointed, or whose service was removed.
+                if self.connection.take().is_some_and(|closed| closed.view().leader.is_some()) {
+                    return self.empty_event(EventKind::Leader);
+                }
                 if !std::mem::replace(&mut self.has_sent_current, true) {
-                    let service = self.service.clone();
-                    return Event { service, kind: EventKind::Current, instance: None, service_meta: None };
+                    return self.empty_event(EventKind::Current);
                 }
             }
 
@@ -115,6 +117,10 @@ impl InstanceWatch {
                 }
             }
         }
+    }
+
+    fn empty_event(&self, kind: EventKind) -> Event {
+        Event { service: self.service.clone(), kind, instance: None, service_meta: None }
     }
 }
 
@@ -143,6 +149,12 @@ impl ServiceIndex {
         for (service, sender) in &self.watches {
             sender.send_replace(self.occupancy(service));
         }
+    }
+
+    /// Any service may get an instance while the shared stream is closed, so none is known to be empty until the next replay.
+    fn await_replay(&mut self) {
+        let occupied = std::mem::take(&mut self.occupied);
+        self.replace(occupied, Occupancy::AwaitingReplay);
     }
 
     fn connect_all(&mut self) {
@@ -185,6 +197,7 @@ async fn follow_shared_stream(client: &Client, index: &Mutex<ServiceIndex>) {
                     while let Some(Ok(event)) = events.next().await {
                         index.lock().apply(&event);
                     }
+                    index.lock().await_replay();
                 }
                 None => index.lock().connect_all(),
             },

@@ -25,6 +25,8 @@ struct Proxy {
 struct ProxyState {
     connections: Vec<JoinHandle<std::io::Result<()>>>,
     is_earlier_release: bool,
+    /// New connections wait while a test holds this lock.
+    gate: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Proxy {
@@ -38,7 +40,12 @@ impl Proxy {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let mut state = state.lock();
-                let connection = tokio::spawn(forward(stream, server, state.is_earlier_release));
+                let gate = Arc::clone(&state.gate);
+                let forwarding = forward(stream, server, state.is_earlier_release);
+                let connection = tokio::spawn(async move {
+                    drop(gate.lock().await);
+                    forwarding.await
+                });
                 state.connections.push(connection);
             }
         });
@@ -128,6 +135,39 @@ async fn a_first_instance_is_found_after_a_reconnect_to_this_release_or_an_earli
 
         expect_events(&mut watch, &[EventKind::Up]).await;
     }
+}
+
+#[tokio::test]
+async fn a_service_that_gets_an_instance_during_a_reconnect_is_not_reported_as_empty() {
+    let node = single().await;
+    node.add_service("a", "oldest").await;
+    let proxy = Proxy::start(&node).await;
+
+    let gate = Arc::clone(&proxy.state.lock().gate);
+    let closed_gate = gate.lock().await;
+    proxy.cut_connections();
+    node.register("a", 1).await;
+    proxy.wait_for_open_connections(1).await;
+
+    let mut watch = proxy.watcher.watch("a");
+    assert!(watch.next().now_or_never().is_none());
+    drop(closed_gate);
+    expect_events(&mut watch, &[EventKind::Up, EventKind::Leader, EventKind::Current]).await;
+}
+
+#[tokio::test]
+async fn a_removed_service_loses_its_leader_and_its_connection() {
+    let node = single().await;
+    node.add_service("a", "oldest").await;
+    node.register("a", 1).await;
+    let proxy = Proxy::start(&node).await;
+    let mut watch = proxy.watcher.watch("a");
+    expect_events(&mut watch, &[EventKind::Up, EventKind::Leader, EventKind::Current]).await;
+
+    node.delete("/services/a").await.ok();
+
+    expect_events(&mut watch, &[EventKind::Down, EventKind::Leader]).await;
+    proxy.wait_for_open_connections(1).await;
 }
 
 #[tokio::test]
