@@ -13,6 +13,8 @@ use crate::component::{self, Component, var};
 
 /// How long a peer that a deployment removed from its cluster waits for its job to be stopped.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Nothing stops the one-off job with which a deployment tries a release, and a drain of its host would wait for it.
+const ONE_OFF_LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -61,13 +63,14 @@ pub(crate) fn run_mongodb(options: &Options) -> anyhow::Result<()> {
 }
 
 pub(crate) fn membership(component: &Component, service: String, port: u16) -> anyhow::Result<Membership> {
+    let is_one_off = var("FLYNN_JOB_ID").is_some() && var("FLYNN_PROCESS_TYPE").unwrap_or_default().is_empty();
     Ok(Membership {
         service,
         singleton: var("SINGLETON").as_deref() == Some("true"),
         discovery: discovery(component)?,
         instance: component.instance("tcp", port)?,
         version: crate::version().to_owned(),
-        linger: LINGER_TIMEOUT,
+        linger: if is_one_off { ONE_OFF_LINGER_TIMEOUT } else { LINGER_TIMEOUT },
     })
 }
 

@@ -85,7 +85,7 @@ pub async fn serve(
     if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, finishing).await.is_err() {
         warn!(tasks = state.tasks.len(), "aborting tasks that exceed the shutdown grace period");
     }
-    pool.close().await;
+    flynn_database::close(&pool).await;
     Ok(served?)
 }
 

@@ -28,4 +28,4 @@ mod trim;
 pub use liveness::connect;
 pub use migrate::{apply_migration, migrate_alone};
 pub use options::{OptionsError, options_from_vars};
-pub use pool::{acquire, begin, begin_with, listen, pool, pool_with, wait_writable};
+pub use pool::{acquire, begin, begin_with, close, listen, pool, pool_with, wait_writable};

@@ -33,6 +33,8 @@ const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(70);
 /// How long to wait at startup for a writable database.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
+/// A server that can be reached takes far less time to hear that its connections end.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A pool for the component `application`, under which the server lists its connections.
 pub fn pool(options: PgConnectOptions, application: &str) -> PgPool {
@@ -117,6 +119,13 @@ impl ReadOnlyLog {
             Err(err) if fails => warn!(%err, "the database cannot be used"),
             _ => info!("the database can be used again"),
         }
+    }
+}
+
+/// Closes a pool before its process exits, without waiting long for a server that does not answer.
+pub async fn close(pool: &PgPool) {
+    if tokio::time::timeout(CLOSE_TIMEOUT, pool.close()).await.is_err() {
+        info!("the connections to the database did not close in time");
     }
 }
 

@@ -140,7 +140,7 @@ pub async fn serve(
         return result;
     }
     let served = serving.await.map_err(io::Error::other)?;
-    pool.close().await;
+    flynn_database::close(&pool).await;
     Ok(served?)
 }
 

@@ -11,6 +11,8 @@ mod relocate;
 
 pub(crate) use self::read::BlobSource;
 
+use std::time::Duration;
+
 use axum::body::Body;
 use http::HeaderMap;
 use sqlx::{PgPool, Postgres, Transaction};
@@ -22,6 +24,9 @@ use crate::backend::{BackendError, Backends};
 use crate::error::Error;
 use crate::files::{self, File};
 use crate::incoming::ChunkedBody;
+
+/// How long a shutdown waits for the removal of failed uploads. A later clean-up removes the rest.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -50,8 +55,8 @@ impl Store {
     /// Waits until failed uploads are removed, then closes the pool.
     pub(crate) async fn close(&self) {
         self.tasks.close();
-        self.tasks.wait().await;
-        self.pool.close().await;
+        let _ = tokio::time::timeout(REMOVAL_TIMEOUT, self.tasks.wait()).await;
+        flynn_database::close(&self.pool).await;
     }
 
     /// Fails unless the database responds.

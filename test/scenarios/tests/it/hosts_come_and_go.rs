@@ -262,7 +262,10 @@ impl Operator<'_> {
         let preview = call(Method::GET, &removal, Value::Null).unwrap();
         call(Method::POST, &removal, json!({"accepted_losses": preview["losses"]})).unwrap();
         wait_until_done(&format!("/removals/{id}"));
-        assert_contains(&self.run("flynn audit"), &[&format!("Drain the host {id}"), &format!("Remove the host {id}")]);
+        assert_contains(
+            &self.run("flynn audit --since 1h"),
+            &[&format!("Drain the host {id}"), &format!("Remove the host {id}")],
+        );
         self.wait_until_gone(host);
     }
 

@@ -18,6 +18,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT_GAP_THRESHOLD: Duration = Duration::from_secs(20);
 /// How often an instance looks for missing copies. Capped at a quarter of `lost_after`.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
+/// Outlasts a planned change of the database's primary. A host that was removed from its cluster never reaches the database again.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_BATCH_SIZE: i64 = 16;
 const RESTORE_CONCURRENCY: usize = 2;
 const REMOVE_BATCH_SIZE: i64 = 500;
@@ -56,9 +58,9 @@ impl Volumes {
 
     /// Notifies peers that this instance is shutting down.
     pub(crate) async fn leave(&self) {
-        if let Some(own) = self.shared.own.get()
-            && let Err(err) = rows::leave(&self.shared.pool, own.id).await
-        {
+        let Some(own) = self.shared.own.get() else { return };
+        let left = tokio::time::timeout(LEAVE_TIMEOUT, rows::leave(&self.shared.pool, own.id)).await;
+        if let Err(err) = left.unwrap_or(Err(sqlx::Error::PoolTimedOut)) {
             info!(%err, "cannot notify peers of the shutdown");
         }
     }
