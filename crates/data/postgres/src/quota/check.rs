@@ -112,7 +112,9 @@ impl Check<'_> {
             if cancelled_before.contains(&session.pid) {
                 self.terminate(session).await?;
             } else {
-                self.sql.execute(format!("SELECT pg_cancel_backend({})", session.pid)).await?;
+                // Cancelling a wait for the sync would acknowledge the commit.
+                let query = format!("pid = {} AND wait_event IS DISTINCT FROM 'SyncRep'", session.pid);
+                self.sql.execute(format!("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE {query}")).await?;
             }
             self.history.cancelled.push(session.pid);
             self.history.cancelled_at = Some(Instant::now());

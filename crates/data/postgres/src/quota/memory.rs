@@ -123,7 +123,7 @@ impl Watcher {
                 && let Some(role) = role_of(process.pid)
             {
                 set_limit(process.pid, share.min(self.quotas.query_memory_bytes));
-                if resident > available_bytes / 100 * CANCEL_PERCENT {
+                if resident > available_bytes / 100 * CANCEL_PERCENT && !waits_for_sync(process.pid) {
                     let _ = kill_process(process.pid, Signal::INT); // fails if it has exited
                 }
                 self.limited.insert(id);
@@ -161,6 +161,11 @@ fn parallel_memory_bytes() -> u64 {
     let files = std::fs::read_dir("/dev/shm").into_iter().flatten().flatten();
     let segments = files.filter(|file| file.file_name().as_encoded_bytes().starts_with(b"PostgreSQL."));
     segments.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+}
+
+/// Whether the process's title ends like `COMMIT waiting for 0/3000060`. Cancelling that wait would acknowledge the commit.
+fn waits_for_sync(pid: Pid) -> bool {
+    read_proc(pid, "cmdline").contains(" waiting for ")
 }
 
 /// Returns the role of a process that runs queries. The server's other processes must not be limited: their failure is fatal.
