@@ -30,6 +30,8 @@ pub trait Engine: Sized + Send + Sync + 'static {
     const PORT: u16;
     /// Whether each peer gets a network namespace and resolves discoverd's names. Partitions need this.
     const HAS_NETWORK: bool = false;
+    /// Whether a client with default settings makes durable writes.
+    const IS_DURABLE_BY_DEFAULT: bool = true;
 
     /// Creates whatever [`Self::write`] needs.
     async fn prepare(_cluster: &Cluster<Self>) {}

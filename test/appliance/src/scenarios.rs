@@ -68,6 +68,27 @@ pub async fn planned_changes<E: Engine>() {
         interrupt_primary_and_sync(&mut cluster, &writers, Fault::Stop).await;
     }
     writers.verify(&cluster).await;
+
+    replace_standbys(&mut cluster).await;
+}
+
+/// Replaces the async and then the sync, as an update does. An app that keeps its connection must see no error.
+pub async fn replace_standbys<E: Engine>(cluster: &mut Cluster<E>) {
+    let primary = cluster.wait_until_whole().await.primary;
+    let writers = Writers::on_kept_connections(cluster, primary).await;
+    for _ in 0..rounds() {
+        for role in ["async", "sync"] {
+            let roles = cluster.wait_until_whole().await;
+            let peer = if role == "sync" { roles.sync } else { roles.last };
+
+            let start = Instant::now();
+            cluster.stop(peer).await;
+            writers.wait_until_written().await;
+            let _ = writeln!(std::io::stderr(), "Replacement of the {role}: writes after {:.2?}", start.elapsed());
+            cluster.start(peer);
+        }
+    }
+    writers.verify(cluster).await;
 }
 
 /// Kills single peers, and then all at once.
@@ -85,13 +106,15 @@ pub async fn kills<E: Engine>() {
     writers.verify(&cluster).await;
 }
 
-pub async fn freezes<E: Engine>() {
+/// Returns the cluster, which is whole again.
+pub async fn freezes<E: Engine>() -> Cluster<E> {
     let (mut cluster, _) = Cluster::<E>::of_three().await;
     let writers = Writers::start(&cluster, true).await;
     for _ in 0..rounds() {
         interrupt_primary_and_sync(&mut cluster, &writers, Fault::Freeze).await;
     }
     writers.verify(&cluster).await;
+    cluster
 }
 
 /// Needs [`Engine::HAS_NETWORK`].

@@ -88,6 +88,8 @@ pub struct Postgres {
     status_sessions: SpareSessions,
     /// Locked by every operation that changes the server.
     pub(crate) state: tokio::sync::Mutex<ServerState>,
+    /// The time since which commits wait for a new sync. It changes only while `state` is locked.
+    pub(crate) held_since: watch::Sender<Option<Instant>>,
     /// Number of tasks that wait for `state`.
     waiters: watch::Sender<usize>,
     crashed: watch::Sender<Option<ExitStatus>>,
@@ -157,6 +159,7 @@ impl Postgres {
             background_sessions: SpareSessions::default(),
             status_sessions: SpareSessions::default(),
             state,
+            held_since: watch::Sender::new(None),
             waiters,
             crashed,
             log_hold,
@@ -219,11 +222,16 @@ impl Postgres {
             Some(sql) => sql,
             None => Sql::connect(&self.local_options().options(BACKGROUND_SETTINGS)).await?,
         };
-        if sql.query_text("SHOW transaction_read_only").await?.as_deref() != Some("off") {
+        if !self.is_open(&mut sql).await? {
             sql.close().await;
             return Err(PostgresError::NotPrimary);
         }
         Ok(sql)
+    }
+
+    /// Whether the server accepts the writes of this session, and is not waiting for a new sync.
+    async fn is_open(&self, sql: &mut Sql) -> Result<bool, PostgresError> {
+        Ok(!self.holds_writes() && sql.query_text("SHOW transaction_read_only").await?.as_deref() == Some("off"))
     }
 
     /// Connects to a database whose owner may have changed its settings and redefined functions.
@@ -310,6 +318,7 @@ impl Postgres {
     }
 
     pub(crate) async fn stop_server(&self) -> Result<(), PostgresError> {
+        self.held_since.send_replace(None);
         if let Some(server) = self.running() {
             server.stop().await?;
         }
@@ -446,7 +455,7 @@ impl Postgres {
         };
         let mut info = DatabaseInfo { xlog: sql.position().await?.to_string(), ..DatabaseInfo::default() };
         info.user_exists = sql.query_bool("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await?;
-        info.read_write = sql.query_text("SHOW transaction_read_only").await?.as_deref() == Some("off");
+        info.read_write = self.is_open(&mut sql).await?;
         self.status_sessions.put(sql);
         Ok(info)
     }

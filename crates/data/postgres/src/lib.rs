@@ -52,6 +52,7 @@ mod tls;
 mod tunables;
 pub mod upgrade;
 mod volume_dir;
+mod write_hold;
 
 pub use account::Account;
 pub use database::{Postgres, Settings};

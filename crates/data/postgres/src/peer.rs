@@ -70,6 +70,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         tokio::select! {
             failed = database.monitor_standby() => failed,
             failed = monitor_primary(&database, &handle) => failed,
+            never = database.end_long_holds() => match never {},
             never = enforcer.run() => match never {},
             never = database.maintain_archive_slot(reserve_bytes) => match never {},
             never = pooler::run(&database, &handle, pool_address) => match never {},

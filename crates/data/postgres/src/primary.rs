@@ -40,8 +40,9 @@ impl Postgres {
         // Record the generation first, so that all later writes belong to it.
         sql.record_generation(cluster.generation, initial.offset).await?;
 
-        // No standby can copy the data before it has a slot, so every copy has the template.
-        if !is_copy {
+        // No standby can copy the data before it has a slot, so every copy has the template. So has a server that was open,
+        // where a waiting `CREATE DATABASE` may have locked the template.
+        if !is_copy && !self.holds_writes() {
             setup::prepare_template(&mut self.sql_in("template1").await?).await?;
         }
 
@@ -49,7 +50,8 @@ impl Postgres {
         tokio::try_join!(self.ensure_downstream_slot(config), self.ensure_roles(&mut sql))?;
         self.admin_sessions.put(sql);
 
-        let writable = state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
+        let writable = self.holds_writes()
+            || state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
         self.run_as(state, &Mode::Primary { ack_policy, writable }).await?;
         info!(generation = cluster.generation, "leading");
         Ok(())
@@ -102,12 +104,15 @@ impl Postgres {
         // If only the tunables changed, the primary keeps accepting writes.
         let unchanged = matches!(&state.mode, Some(Mode::Primary { ack_policy: current, .. }) if current == ack_policy);
         let initial_policy = match ack_policy {
-            AckPolicy::Local => AckPolicy::Local,
+            AckPolicy::Local => {
+                self.held_since.send_replace(None); // a singleton's commits would not wait
+                AckPolicy::Local
+            }
             _ => AckPolicy::Never,
         };
-        let read_only = Mode::Primary { ack_policy: initial_policy, writable: false };
+        let fenced = Mode::Primary { ack_policy: initial_policy, writable: self.holds_writes() };
         if self.running().is_none() {
-            self.run_as(state, &read_only).await?;
+            self.run_as(state, &fenced).await?;
         }
         let mut sql = self.sql().await?;
         if sql.in_recovery().await? {
@@ -118,7 +123,7 @@ impl Postgres {
             info!("promoting the server");
             promote(&mut sql).await?;
         } else if !unchanged {
-            self.run_as(state, &read_only).await?;
+            self.run_as(state, &fenced).await?;
         }
         let own = sql.position().await?;
         self.admin_sessions.put(sql);
@@ -145,9 +150,10 @@ impl Postgres {
     pub(crate) async fn accept_writes(&self) -> Result<(), PostgresError> {
         let mut state = self.lock_state().await;
         match state.mode.clone() {
-            Some(Mode::Primary { writable: true, .. }) => Ok(()),
+            Some(Mode::Primary { writable: true, .. }) if !self.holds_writes() => Ok(()),
             Some(Mode::Primary { ack_policy, .. }) if ack_policy != AckPolicy::Never => {
                 self.run_as(&mut state, &Mode::Primary { ack_policy, writable: true }).await?;
+                self.held_since.send_replace(None);
                 info!("taking writes");
                 Ok(())
             }
@@ -195,7 +201,10 @@ impl Postgres {
     }
 
     async fn fence_primary(&self, state: &mut ServerState, sql: &mut Sql) -> Result<WalPosition, PostgresError> {
-        self.reload_all_processes(state, &Mode::Primary { ack_policy: AckPolicy::Never, writable: false }).await?;
+        self.hold_writes(state);
+        let fenced = Mode::Primary { ack_policy: AckPolicy::Never, writable: self.holds_writes() };
+        self.reload_all_processes(state, &fenced).await?;
+
         // Existing WAL senders may not have loaded the new configuration yet; new ones do when they start.
         let senders = sql.query_texts("SELECT pid::text FROM pg_stat_replication").await?;
         for pid in &senders {

@@ -46,6 +46,7 @@ pub trait Database<P>: Send + Sync + 'static {
     ///   `init_wal` of `config.state`. Its first log record in a generation is the generation's number (see
     ///   [`crate::GenerationOffset`]). From the start, it acknowledges a commit only when the downstream has it on disk. It
     ///   recognizes the downstream by identity, not by address.
+    /// * As an exception, an open primary whose sync is replaced may go on executing writes. Their commits wait for the new sync.
     /// * A standby that has data starts even while its upstream is unreachable. It replicates only from the named
     ///   upstream: the server at that address must identify itself as that peer. It replaces its data only with a
     ///   complete copy from an upstream whose position is further ahead.

@@ -78,5 +78,8 @@ pub use service::{Service, ServiceViews};
 pub use state::{LocalPeer, State, Volume};
 pub use volume::{VolumeError, VolumeFiles};
 
+/// How long writes may wait for a new sync. This is longer than a failover. After that, an error tells an app more than silence.
+pub const MAX_HOLD_DURATION: Duration = Duration::from_secs(15);
+
 /// The delay before a failed operation is retried.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -173,10 +173,15 @@ impl Valkey {
 
     /// On SIGTERM, the server pauses writes and waits until its replicas have them all.
     async fn stop(&self) {
-        self.mode.send_replace(Mode::Unassigned);
+        let mode = self.mode.send_replace(Mode::Unassigned);
         if self.process.is_ready()
             && let Ok(mut server) = self.connect().await
         {
+            if let Mode::Standby { generation, is_sync: true, upstream } = mode {
+                self.announce_departure(&upstream, generation).await;
+                let _ = self.detach(&mut server).await; // the shutdown may take longer than the primary waits
+            }
+
             // The stop would wait for a running dump too.
             let _ = server.call(&["CLIENT", "KILL", "USER", "default", "TYPE", "replica"]).await;
         }

@@ -15,6 +15,7 @@
 
 mod connection;
 mod database;
+mod departure;
 mod error;
 mod monitor;
 mod passwords;

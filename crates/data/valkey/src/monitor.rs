@@ -10,6 +10,7 @@ use tracing::{debug, info, warn};
 
 use crate::ValkeyError;
 use crate::database::{Mode, POLL_INTERVAL, Upstream, Valkey};
+use crate::departure::DEPARTURE_TIMEOUT;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -64,7 +65,9 @@ impl Valkey {
             if !is_behind {
                 (target, target_read_at) = (info.offset(), Instant::now());
             }
-            if was_behind == Some(is_behind) || (is_behind && !is_overdue) {
+            let must_hold = is_behind && is_overdue && was_behind != Some(true);
+            let must_allow = !is_behind && (was_behind != Some(false) || self.holds_writes());
+            if !must_hold && !must_allow {
                 continue;
             }
 
@@ -76,6 +79,11 @@ impl Valkey {
                 self.hold_writes(&mut server).await?;
                 warn!("the sync is behind: stopping writes until it has caught up");
             } else {
+                // A hold that this loop did not start is for a sync that is about to leave.
+                let is_recent = self.held_since.borrow().is_some_and(|since| since.elapsed() < DEPARTURE_TIMEOUT);
+                if is_recent && was_behind != Some(true) {
+                    continue;
+                }
                 self.allow_writes(&mut server, "1").await?;
                 if was_behind.is_some() {
                     info!("the sync has caught up: accepting writes");

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::Valkey;
-use crate::{Settings, ValkeyError};
+use crate::{Settings, ValkeyError, departure};
 
 /// Why a peer exited without being shut down.
 pub type RunError = flynn_sirenia::RunError<ValkeyError>;
@@ -41,6 +41,7 @@ pub async fn run(
     let service = membership.service.clone();
     let appliance = Appliance::join(membership, server).await?;
     let routes = tenants::endpoints().into_routes(database.clone(), appliance.identities());
+    let routes = routes.merge(departure::endpoints().into_routes(database.clone(), appliance.identities()));
 
     let crashed = database.process.wait_until_crashed();
     let passwords = database.follow_passwords(&discovery, &service);
@@ -52,5 +53,6 @@ pub async fn run(
 pub fn rules() -> Vec<Rule> {
     let mut rules = api::rules::<u64>();
     rules.extend(tenants::endpoints().into_rules());
+    rules.extend(departure::endpoints().into_rules());
     rules
 }

@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use flynn_sirenia::MAX_HOLD_DURATION;
 use flynn_types::error::with_causes;
 use tokio::time::Instant;
 use tracing::debug;
@@ -15,8 +16,6 @@ use crate::database::Valkey;
 use crate::settings::UNREACHABLE_REPLICA_COUNT;
 use crate::{Connection, ValkeyError};
 
-/// Longer than a failover. After that, an error tells an app more than silence does.
-const MAX_HOLD_DURATION: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A hundred years. Only the peer ends a pause, because the checks are off meanwhile.
 const PAUSE_MILLISECONDS: &str = "3153600000000";

@@ -49,6 +49,9 @@ impl Postgres {
         else {
             return Err(PostgresError::NotPrimary);
         };
+        if self.holds_writes() {
+            return Err(PostgresError::NotPrimary);
+        }
         if self.volume_dir.version() == Some(version) {
             return Ok(());
         }

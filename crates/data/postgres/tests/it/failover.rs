@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use flynn_postgres::{Account, PeerConfig, Quotas, Settings};
-use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Cluster, Engine, PeerJob, scenarios};
-use sqlx::{ConnectOptions as _, PgConnection};
+use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Cluster, Engine, PeerJob, scenarios, wait_until};
+use sqlx::{ConnectOptions as _, Executor as _, PgConnection};
 
 struct Session(PgConnection);
 
@@ -59,8 +59,35 @@ async fn commits_survive_kills() {
 }
 
 #[tokio::test]
-async fn commits_survive_freezes() {
-    scenarios::freezes::<Session>().await;
+async fn an_app_writes_through_freezes_and_maintenance() {
+    let mut cluster = scenarios::freezes::<Session>().await;
+    scenarios::replace_standbys(&mut cluster).await;
+    replace_the_sync_by_a_peer_that_hangs(&mut cluster).await;
+}
+
+/// New writes are refused after a while. The commit that already waits gets no answer until a sync has it.
+async fn replace_the_sync_by_a_peer_that_hangs(cluster: &mut Cluster<Session>) {
+    let roles = cluster.wait_until_whole().await;
+    let mut early = Session::connect(cluster.ip(roles.primary)).await.unwrap();
+    let mut late = Session::connect(cluster.ip(roles.primary)).await.unwrap();
+
+    cluster.freeze(roles.last);
+    cluster.stop(roles.sync).await;
+    wait_until("the primary reports that it takes no writes", async || {
+        cluster.status(roles.primary).await?.database.filter(|database| !database.read_write)
+    })
+    .await;
+    let commit = tokio::spawn(async move { early.write(0, true).await });
+
+    // This statement changes no row, so it never waits for a sync.
+    let refusal =
+        wait_until("writes are refused", async || late.0.execute("DELETE FROM numbers WHERE false").await.err()).await;
+    assert!(refusal.to_string().contains("read-only transaction"), "{refusal}");
+    assert!(!commit.is_finished(), "the commit did not wait for a sync");
+
+    cluster.thaw(roles.last);
+    cluster.wait_until_writable(roles.primary).await;
+    assert!(commit.await.unwrap());
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-use flynn_test_appliance::{ADMIN_PASSWORD, Writers, scenarios, wait_until};
+use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Writers, scenarios, wait_until};
 use flynn_valkey::{Connection, PORT};
 
 use crate::{App, Cluster};
@@ -55,8 +55,8 @@ async fn writes_stop_while_the_sync_is_behind() {
 }
 
 #[tokio::test]
-async fn a_write_waits_without_an_error_for_a_sync_that_catches_up() {
-    let (cluster, roles) = Cluster::of_three().await;
+async fn a_write_waits_without_an_error_for_a_sync_that_catches_up_or_restarts() {
+    let (mut cluster, roles) = Cluster::of_three().await;
     let mut app = App::of(&cluster, roles.primary).await;
     let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
     let mut primary =
@@ -79,6 +79,21 @@ async fn a_write_waits_without_an_error_for_a_sync_that_catches_up() {
         sync.call(&["CLIENT", "UNPAUSE"]).await.unwrap();
     };
     tokio::join!(writing, catching_up);
+
+    for (password, generation, refusal) in
+        [(APP_PASSWORD, 1, "only the peers"), (ADMIN_PASSWORD, 99, "takes no writes")]
+    {
+        let request = format!("curl -s -u :{password} -X POST leader.db.discoverd:6380/generations/{generation}/hold");
+        let response = cluster.shell(&request).await.unwrap();
+        assert!(response.contains(refusal), "{response}");
+    }
+
+    // Without an async, the same sync returns, and no new generation ends the wait.
+    let writers = Writers::on_kept_connections(&cluster, roles.primary).await;
+    cluster.stop(roles.last).await;
+    cluster.stop(roles.sync).await;
+    cluster.start(roles.sync);
+    writers.wait_until_written().await;
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ impl Engine for App {
     const IMAGE: &str = "valkey-server";
     const PORT: u16 = PORT;
     const HAS_NETWORK: bool = true;
+    const IS_DURABLE_BY_DEFAULT: bool = false;
 
     async fn connect(ip: IpAddr) -> Option<Self> {
         Connection::open((ip, PORT).into(), "default", APP_PASSWORD).await.ok().map(Self)

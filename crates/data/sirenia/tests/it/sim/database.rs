@@ -34,6 +34,8 @@ pub(crate) struct Database {
     pub(crate) run: u64,
     pub(crate) fenced: bool,
     pub(crate) writable: bool,
+    /// The primary was writable when it was fenced, so it still logs commits, which wait for the next sync.
+    holds_writes: bool,
     /// The log is being replaced by the upstream's.
     pub(crate) copying: bool,
     confirmed: BTreeMap<String, usize>,
@@ -52,6 +54,7 @@ impl Database {
             run: 0,
             fenced: false,
             writable: false,
+            holds_writes: false,
             copying: false,
             confirmed: BTreeMap::new(),
             pending: VecDeque::new(),
@@ -74,6 +77,7 @@ impl Database {
     /// Closes all connections and drops their pending commits.
     fn restart(&mut self, mode: Mode) {
         (self.mode, self.writable, self.copying) = (mode, false, false);
+        self.holds_writes = false;
         self.run += 1;
         self.confirmed.clear();
         self.pending.clear();
@@ -133,6 +137,7 @@ impl Database {
             return Ok(at_least.clone()); // falsely reports the required position
         }
         if self.mutation != Some(Mutation::NoFence) {
+            self.holds_writes |= self.writable && matches!(self.mode, Mode::Primary { singleton: false, .. });
             (self.fenced, self.writable) = (true, false);
         }
         Ok(position)
@@ -141,7 +146,8 @@ impl Database {
     /// A client's commit. Returns the generation if it is acknowledged at once.
     pub(crate) fn commit(&mut self, commit: u64) -> Option<u64> {
         let Mode::Primary { generation, singleton, .. } = self.mode else { return None };
-        if !self.writable || self.fenced || self.pending.len() > 200 {
+        let executes = (self.writable && !self.fenced) || (self.holds_writes && !singleton);
+        if !executes || self.pending.len() > 200 {
             return None;
         }
         self.log.push(Entry { generation, commit });
@@ -163,7 +169,7 @@ impl Database {
         }
         let generation = *generation;
         if self.opens && length >= self.log.len() {
-            self.writable = true;
+            (self.writable, self.holds_writes) = (true, false);
         }
         let count = self.pending.iter().take_while(|(position, _)| *position <= length).count();
         (generation, self.pending.drain(..count).map(|(_, commit)| commit).collect())
