@@ -44,6 +44,16 @@ pub trait Engine: Sized + Send + Sync + 'static {
     async fn read(&mut self) -> Option<BTreeSet<u64>>;
 }
 
+/// A connection to an engine whose transactions span several statements.
+#[async_trait::async_trait]
+pub trait SqlEngine: Engine {
+    /// A peer logs this text when it takes a full copy.
+    const COPY_MESSAGE: &str;
+
+    /// Runs a statement, and returns whether it succeeded.
+    async fn execute(&mut self, statement: &'static str) -> bool;
+}
+
 /// Waits until `check` returns something.
 pub async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let waiting = async {

@@ -1,11 +1,16 @@
 //! Faults during writes. A round has two or three faults, so the number of rounds is a third of `FLYNN_TEST_REPEAT`.
 
 use std::io::Write as _;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::{APP_PASSWORD, Cluster, Engine, SERVICE, Writers, wait_until};
+use crate::{APP_PASSWORD, Cluster, Engine, Roles, SERVICE, SqlEngine, Writers, wait_until};
+
+/// A transaction has only a moment to finish, which a test on a busy machine can miss.
+const MAX_SWITCH_OVERS: u64 = 4;
+/// The test must notice a closed connection early in that moment.
+const PING_INTERVAL: Duration = Duration::from_millis(10);
 
 fn rounds() -> u32 {
     std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(1_u32).div_ceil(3)
@@ -57,7 +62,7 @@ async fn interrupt_primary_and_sync<E: Engine>(cluster: &mut Cluster<E>, writers
 }
 
 /// Scales a singleton out, and then stops peers in order. Even writes that are not durable must survive.
-pub async fn planned_changes<E: Engine>() {
+pub async fn planned_changes<E: Engine>() -> Cluster<E> {
     let mut cluster = Cluster::<E>::of_one(&[]).await;
     let writers = Writers::start(&cluster, false).await;
     cluster.stop(1).await;
@@ -70,6 +75,42 @@ pub async fn planned_changes<E: Engine>() {
     writers.verify(&cluster).await;
 
     replace_standbys(&mut cluster).await;
+    cluster
+}
+
+/// Stops the primary while one client is idle, one is about to commit, and one never ends its transaction.
+pub async fn switch_over_during_transactions<E: SqlEngine>(cluster: &mut Cluster<E>) {
+    for attempt in 1..=MAX_SWITCH_OVERS {
+        let Roles { primary: old, sync, .. } = cluster.wait_until_whole().await;
+        let copies = cluster.log(old).matches(E::COPY_MESSAGE).count();
+        let mut idle = E::connect(cluster.ip(old)).await.unwrap();
+        let mut quick = E::connect(cluster.ip(old)).await.unwrap();
+        let mut slow = E::connect(cluster.ip(old)).await.unwrap();
+
+        // No other writer reaches these numbers.
+        let [first, second, abandoned] = [0, 1, 2].map(|offset| (attempt << 32) + offset);
+        assert!(quick.execute("BEGIN").await && quick.write(first, true).await);
+        assert!(slow.execute("BEGIN").await && slow.write(abandoned, true).await);
+        let finishing = async {
+            while idle.execute("SELECT 1").await {
+                tokio::time::sleep(PING_INTERVAL).await;
+            }
+            quick.write(second, true).await && quick.execute("COMMIT").await
+        };
+        let ((), is_committed) = tokio::join!(cluster.stop(old), finishing);
+
+        cluster.wait_until_writable(sync).await;
+        cluster.start(old);
+        let primary = cluster.wait_until_whole().await.primary;
+        let stored = E::connect(cluster.ip(primary)).await.unwrap().read().await.unwrap();
+        assert!(!stored.contains(&abandoned));
+        if is_committed {
+            assert!(stored.contains(&first) && stored.contains(&second), "the commit is lost");
+            assert_eq!(cluster.log(old).matches(E::COPY_MESSAGE).count(), copies, "the old primary needed a copy");
+            return;
+        }
+    }
+    panic!("each stop of the primary broke a short transaction");
 }
 
 /// Replaces the async and then the sync, as an update does. An app that keeps its connection must see no error.

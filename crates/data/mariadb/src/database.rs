@@ -1,6 +1,7 @@
 //! The database of a peer, as the state machine sees it.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -36,6 +37,8 @@ pub(crate) struct MariaDb {
     pub(crate) mode: watch::Sender<Mode>,
     /// Locked while the rights of tenants change.
     pub(crate) limit_history: Mutex<LimitHistory>,
+    /// Only a planned stop waits for transactions. A deposed primary could not commit them.
+    pub(crate) is_stop_planned: AtomicBool,
     pub(crate) log_hold: LogHold,
 }
 
@@ -178,8 +181,12 @@ impl Database<Position> for MariaDb {
             Role::Primary => self.run_as_primary(config, downstream.as_deref()).await,
             Role::Sync | Role::Async => self.run_as_standby(config, downstream.as_deref()).await,
             _ => {
-                self.mode.send_replace(Mode::Unassigned);
-                self.stop().await;
+                let was_open = matches!(self.mode.send_replace(Mode::Unassigned), Mode::Primary { open: true, .. });
+                if was_open && self.is_stop_planned.load(Ordering::Relaxed) {
+                    self.drain_and_stop().await;
+                } else {
+                    self.stop().await;
+                }
                 Ok(())
             }
         };
@@ -217,6 +224,7 @@ impl Database<Position> for MariaDb {
 
     async fn prepare_to_stop(&self) {
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.flush_cache()).await; // the stop only takes longer without it
+        self.is_stop_planned.store(true, Ordering::Relaxed);
     }
 
     async fn info(&self) -> DatabaseInfo {

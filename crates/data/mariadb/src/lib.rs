@@ -15,6 +15,7 @@
 mod binary_log;
 mod copy;
 mod database;
+mod drain;
 mod error;
 mod limits;
 mod log_archive;

@@ -35,6 +35,7 @@ pub async fn run(
         host_name: format!("leader.{}.discoverd", membership.service),
         process,
         changing: Default::default(),
+        is_stop_planned: Default::default(),
         mode: Default::default(),
         limit_history: Default::default(),
     });

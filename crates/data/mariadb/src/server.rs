@@ -17,9 +17,9 @@ use crate::settings::{
 };
 use crate::sql::Sql;
 
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long running writes may take to finish before the server is killed.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_MESSAGE_BYTES: usize = 2000;
 
 /// Fails with the end of a program's messages.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -93,6 +93,8 @@ pub struct Postgres {
     /// Number of tasks that wait for `state`.
     waiters: watch::Sender<usize>,
     crashed: watch::Sender<Option<ExitStatus>>,
+    /// Only a planned stop waits for transactions. A deposed primary could not commit them.
+    is_stop_planned: AtomicBool,
     pub(crate) log_hold: LogHold,
     /// The archive's lower bound for `max_slot_wal_keep_size`. Changes only while `state` is locked.
     slot_limit_bytes: AtomicU64,
@@ -162,6 +164,7 @@ impl Postgres {
             held_since: watch::Sender::new(None),
             waiters,
             crashed,
+            is_stop_planned: AtomicBool::new(false),
             log_hold,
             slot_limit_bytes: slot_limit_bytes.into(),
         })
@@ -430,7 +433,11 @@ impl Postgres {
             Role::Primary => self.run_as_primary(state, config).await,
             Role::Sync | Role::Async => self.run_as_standby(state, config).await,
             _ => {
+                let was_open = matches!(state.mode, Some(Mode::Primary { writable: true, .. }));
                 (state.applied, state.mode) = (None, None);
+                if was_open && self.is_stop_planned.load(Ordering::Relaxed) {
+                    self.drain_connections().await;
+                }
                 self.stop_server().await
             }
         }
@@ -493,6 +500,7 @@ impl flynn_sirenia::Database<WalPosition> for Postgres {
             Ok::<_, PostgresError>(())
         };
         let _ = tokio::time::timeout(CHECKPOINT_TIMEOUT, checkpoint).await; // the stop only takes longer without it
+        self.is_stop_planned.store(true, Ordering::Relaxed);
     }
 
     async fn info(&self) -> DatabaseInfo {

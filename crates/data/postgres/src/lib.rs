@@ -29,6 +29,7 @@ pub mod catalog;
 mod configuration;
 mod database;
 mod divergence;
+mod drain;
 pub mod dump_header;
 mod error;
 mod limits;

@@ -117,6 +117,14 @@ impl Server {
         }
     }
 
+    /// Begins a smart shutdown: the server refuses new connections, and replicates until its last client has left.
+    pub(crate) fn refuse_connections(&self) {
+        self.exit_expected.store(true, Ordering::Release);
+        if self.is_running() {
+            let _ = kill_process(self.pid, Signal::TERM); // fails if it has just exited
+        }
+    }
+
     /// Stops the server and waits until it has exited. Idempotent.
     pub(crate) async fn stop(&self) -> Result<(), ServerError> {
         self.exit_expected.store(true, Ordering::Release);

@@ -81,5 +81,8 @@ pub use volume::{VolumeError, VolumeFiles};
 /// How long writes may wait for a new sync. This is longer than a failover. After that, an error tells an app more than silence.
 pub const MAX_HOLD_DURATION: Duration = Duration::from_secs(15);
 
+/// How long a primary that stops lets open transactions finish. This is short, because all other clients wait meanwhile.
+pub const TRANSACTION_GRACE_PERIOD: Duration = Duration::from_millis(250);
+
 /// The delay before a failed operation is retried.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -7,7 +7,11 @@ use crate::{Cluster, Session};
 
 #[tokio::test]
 async fn scaling_out_and_switching_over_lose_nothing() {
-    scenarios::planned_changes::<Session>().await;
+    let mut cluster = scenarios::planned_changes::<Session>().await;
+    scenarios::switch_over_during_transactions(&mut cluster).await;
+    for peer in 1..=3 {
+        assert!(!cluster.log(peer).contains("cannot close the connections"), "peer {peer} did not shut down cleanly");
+    }
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use flynn_mariadb::{PORT, Settings};
-use flynn_test_appliance::{APP_PASSWORD, Engine, enter_peer};
+use flynn_test_appliance::{APP_PASSWORD, Engine, SqlEngine, enter_peer};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, Row as _};
 use sqlx_mysql::{MySqlConnectOptions, MySqlConnection, MySqlSslMode};
 
@@ -43,6 +43,15 @@ impl Engine for Session {
 
     async fn read(&mut self) -> Option<BTreeSet<u64>> {
         self.query("SELECT n FROM numbers").await.ok()?.lines().map(|line| line.parse().ok()).collect()
+    }
+}
+
+#[async_trait::async_trait]
+impl SqlEngine for Session {
+    const COPY_MESSAGE: &str = "starting from a copy";
+
+    async fn execute(&mut self, statement: &'static str) -> bool {
+        self.query(statement).await.is_ok()
     }
 }
 

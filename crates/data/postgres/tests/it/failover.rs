@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use flynn_postgres::{Account, PeerConfig, Quotas, Settings};
-use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Cluster, Engine, PeerJob, scenarios, wait_until};
+use flynn_test_appliance::{ADMIN_PASSWORD, APP_PASSWORD, Cluster, Engine, PeerJob, SqlEngine, scenarios, wait_until};
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection};
 
 struct Session(PgConnection);
@@ -39,6 +39,15 @@ impl Engine for Session {
     }
 }
 
+#[async_trait::async_trait]
+impl SqlEngine for Session {
+    const COPY_MESSAGE: &str = "copying the upstream's data";
+
+    async fn execute(&mut self, statement: &'static str) -> bool {
+        self.0.execute(statement).await.is_ok()
+    }
+}
+
 pub(crate) async fn run_peer(job: PeerJob) {
     let settings = Settings {
         volume: "/data".into(),
@@ -62,6 +71,7 @@ async fn commits_survive_kills() {
 async fn an_app_writes_through_freezes_and_maintenance() {
     let mut cluster = scenarios::freezes::<Session>().await;
     scenarios::replace_standbys(&mut cluster).await;
+    scenarios::switch_over_during_transactions(&mut cluster).await;
     replace_the_sync_by_a_peer_that_hangs(&mut cluster).await;
 }
 
