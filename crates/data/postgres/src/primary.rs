@@ -235,7 +235,8 @@ impl Postgres {
                 committed = commit => committed.map(|()| false)?,
                 waited = waiting => waited.map(|()| true)?,
             };
-            sql.execute(format!("SELECT pg_terminate_backend({pid}, 10000)")).await?;
+            // Nothing depends on the probe's exit, and the server would check for it only after 100 ms.
+            sql.execute(format!("SELECT pg_terminate_backend({pid})")).await?;
             if is_blocked {
                 return Ok(());
             }
