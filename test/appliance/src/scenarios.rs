@@ -82,7 +82,7 @@ pub async fn planned_changes<E: Engine>() -> Cluster<E> {
 pub async fn switch_over_during_transactions<E: SqlEngine>(cluster: &mut Cluster<E>) {
     for attempt in 1..=MAX_SWITCH_OVERS {
         let Roles { primary: old, sync, .. } = cluster.wait_until_whole().await;
-        let copies = cluster.log(old).matches(E::COPY_MESSAGE).count();
+        let log_start = cluster.log(old).len();
         let mut idle = E::connect(cluster.ip(old)).await.unwrap();
         let mut quick = E::connect(cluster.ip(old)).await.unwrap();
         let mut slow = E::connect(cluster.ip(old)).await.unwrap();
@@ -106,7 +106,9 @@ pub async fn switch_over_during_transactions<E: SqlEngine>(cluster: &mut Cluster
         assert!(!stored.contains(&abandoned));
         if is_committed {
             assert!(stored.contains(&first) && stored.contains(&second), "the commit is lost");
-            assert_eq!(cluster.log(old).matches(E::COPY_MESSAGE).count(), copies, "the old primary needed a copy");
+            let log = cluster.log(old).split_off(log_start);
+            assert!(!log.contains(E::COPY_MESSAGE), "the old primary needed a copy");
+            assert!(!log.contains("killing the server"), "the old primary did not shut down cleanly");
             return;
         }
     }

@@ -109,6 +109,8 @@ pub(crate) struct ServerState {
     pub(crate) mode: Option<Mode>,
     /// Only this peer and its standby may connect.
     pub(crate) is_closed: bool,
+    /// Whether the template was prepared when this process last became the primary.
+    pub(crate) has_template: bool,
     tunables: Tunables,
     /// The primary's limits when the server started as a standby.
     limits: Limits,

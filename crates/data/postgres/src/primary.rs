@@ -34,17 +34,18 @@ impl Postgres {
             return Ok(());
         }
         state.applied = None;
-        let is_copy = self.volume_dir.is_standby();
+        let has_template = self.volume_dir.is_standby() || (state.has_template && self.running().is_some());
         self.prepare_primary(state, cluster, &initial, &ack_policy).await?;
         let mut sql = self.sql().await?;
-        // Record the generation first, so that all later writes belong to it.
+        // Record the generation before any commit can be acknowledged in it.
         sql.record_generation(cluster.generation, initial.offset).await?;
 
-        // No standby can copy the data before it has a slot, so every copy has the template. So has a server that was open,
-        // where a waiting `CREATE DATABASE` may have locked the template.
-        if !is_copy && !self.holds_writes() {
+        // No standby can copy the data before it has a slot, so every copy has the template. A running server must
+        // not prepare it again, because a `CREATE DATABASE` that waits for the next sync keeps the template locked.
+        if !has_template {
             setup::prepare_template(&mut self.sql_in("template1").await?).await?;
         }
+        state.has_template = true;
 
         // Writes wait for these steps, so they run at the same time.
         tokio::try_join!(self.ensure_downstream_slot(config), self.ensure_roles(&mut sql))?;

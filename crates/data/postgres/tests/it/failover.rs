@@ -80,14 +80,18 @@ async fn replace_the_sync_by_a_peer_that_hangs(cluster: &mut Cluster<Session>) {
     let roles = cluster.wait_until_whole().await;
     let mut early = Session::connect(cluster.ip(roles.primary)).await.unwrap();
     let mut late = Session::connect(cluster.ip(roles.primary)).await.unwrap();
+    let options = crate::rig::connect_options(&cluster.ip(roles.primary).to_string(), Session::PORT);
+    let mut admin = options.username("flynn").password(ADMIN_PASSWORD).database("postgres").connect().await.unwrap();
 
     cluster.freeze(roles.last);
-    cluster.stop(roles.sync).await;
+    cluster.kill(&[roles.sync]).await;
     wait_until("the primary reports that it takes no writes", async || {
         cluster.status(roles.primary).await?.database.filter(|database| !database.read_write)
     })
     .await;
     let commit = tokio::spawn(async move { early.write(0, true).await });
+    // While it waits, this statement keeps everybody out of the template, including the peer.
+    let creation = tokio::spawn(async move { admin.execute("CREATE DATABASE blog").await });
 
     // This statement changes no row, so it never waits for a sync.
     let refusal =
@@ -95,9 +99,11 @@ async fn replace_the_sync_by_a_peer_that_hangs(cluster: &mut Cluster<Session>) {
     assert!(refusal.to_string().contains("read-only transaction"), "{refusal}");
     assert!(!commit.is_finished(), "the commit did not wait for a sync");
 
-    cluster.thaw(roles.last);
+    cluster.kill(&[roles.last]).await;
+    cluster.start(roles.sync);
     cluster.wait_until_writable(roles.primary).await;
     assert!(commit.await.unwrap());
+    creation.await.unwrap().unwrap();
 }
 
 #[tokio::test]
