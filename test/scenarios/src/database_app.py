@@ -1,7 +1,7 @@
 """An app that keeps writing to all its databases, with the default settings of their libraries, so without timeouts.
 
-GET /SECONDS reports on its writes since that time. GET /lock locks a row in each SQL database for as long as the job lives, and
-GET /locked lists the rows that some job holds.
+GET /SECONDS reports on its writes since that time, and GET /disturbances/SECONDS lists what a planned change must not cause.
+GET /lock locks a row in each SQL database for as long as the job lives, and GET /locked lists the rows that some job holds.
 """
 
 import json
@@ -24,6 +24,8 @@ ENV = os.environ
 # Three jobs write to five stores, and each write is replicated twice. At this pace, they leave the platform enough of two cores.
 WRITE_INTERVAL = 0.25
 TASK_INTERVAL = 0.5
+# The platform lets a client wait this long in a planned change. A busy machine may need longer.
+PROMISED_WAIT = 4
 SQL_STORES = ["postgres", "pool", "mysql"]
 
 queue = celery.Celery(broker=ENV["REDIS_URL"])
@@ -99,22 +101,31 @@ STORES: dict[str, Callable[[], Sql | Redis | Mongo]] = {
 if "MONGODB_URI" in ENV:
     STORES["mongodb"] = Mongo
 acknowledged: dict[str, dict[str, float]] = {name: {} for name in STORES}
+refusals: dict[str, dict[float, str]] = {name: {} for name in STORES}
+started_at = time.time()
 tasks_run_at: list[float] = []
 lock_holders: dict[str, Sql] = {}
 
 
 def keep_writing(name: str) -> None:
+    """Reconnects at once when a connection that has worked fails, as pools do. If that fails too, the app has been refused."""
     while True:
+        has_written = False
+        connected_at = time.time()
         try:
             with closing(STORES[name]()) as store:
                 while True:
                     key = uuid.uuid4().hex
                     store.write(key)
+                    has_written = True
                     acknowledged[name][key] = time.time()
                     time.sleep(WRITE_INTERVAL)
         except Exception as error:
             print(name, repr(error), flush=True)
-            time.sleep(0.2)
+            if not has_written:
+                if time.time() - connected_at < PROMISED_WAIT:
+                    refusals[name][time.time()] = repr(error)
+                time.sleep(0.2)
 
 
 @queue.task(name="note")
@@ -142,6 +153,13 @@ def report(name: str, since: float) -> dict[str, float]:
     with closing(STORES[name]()) as store:
         lost = writes.keys() - store.keys()
     return {"lost": len(lost), **timing(list(writes.values()), since)}
+
+
+def disturbances(since: float) -> list[str]:
+    found = [f"{name}: {error}" for name in STORES for at, error in dict(refusals[name]).items() if at > since]
+    if started_at > since:
+        found.append("Celery's worker has exited")
+    return found
 
 
 def try_to_lock(name: str) -> Sql | None:
@@ -187,6 +205,8 @@ def answer_for(path: str) -> object:
         return take_locks()
     if path == "/locked":
         return locked_stores()
+    if path.startswith("/disturbances/"):
+        return disturbances(float(path.rpartition("/")[2]))
     since = float(path[1:])
     return {"celery": timing(list(tasks_run_at), since), **{name: report(name, since) for name in STORES}}
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
+use flynn_discoverd_client::SWITCH_OVER_META;
 use flynn_harness::{Host, wait_until};
 use flynn_types::host::{ActiveJob, metadata};
 use serde::Deserialize;
@@ -12,6 +13,8 @@ use serde_json::json;
 use crate::{Node, Platform, User, block_on};
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Well below the time after which the mark of a switch-over expires.
+const UNMARK_TIMEOUT: Duration = Duration::from_secs(5);
 const SETUP: &str = r#"tables="CREATE TABLE writes (id char(32) PRIMARY KEY);
         CREATE TABLE locks (id varchar(9) PRIMARY KEY); INSERT INTO locks VALUES ('postgres'), ('pool'), ('mysql')"
     flynn pg psql -- -c "$tables"; flynn mysql console -- -e "$tables"; flynn scale web=1"#;
@@ -152,6 +155,27 @@ impl<'a> DatabaseApp<'a> {
     /// be missing.
     pub fn check_writes_across(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Pauses> {
         self.check_writes_without(None, change)
+    }
+
+    /// Replaces each peer of a provider's server, as an update does. Connections may be closed, but no new one may be refused,
+    /// and no worker of Celery may exit.
+    pub fn replace_peers(&self, provider: &str) -> anyhow::Result<Pauses> {
+        let since = now();
+        let name = &self.instances[provider];
+        let pauses = self.check_writes_across(|| {
+            self.run(&format!("flynn -a {name} env set NOTE={since}"))?;
+            wait_until(UNMARK_TIMEOUT, "new connections no longer wait", || {
+                let peers = block_on(Node::of(self.platform.cluster.host(0)).discoverd().instances(name))?;
+                ensure!(peers.iter().all(|peer| !peer.meta.contains_key(SWITCH_OVER_META)), "{peers:?}");
+                Ok(())
+            })
+        })?;
+
+        for host in self.platform.cluster.hosts() {
+            let disturbances = ask_job(host, &format!("/disturbances/{since}"))?;
+            ensure!(disturbances == "[]", "{disturbances}\n{}", self.log_of("shop"));
+        }
+        Ok(pauses)
     }
 
     fn check_writes_without(

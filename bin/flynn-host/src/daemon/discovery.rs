@@ -5,11 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use flynn_discoverd::RegistryHandle;
-use flynn_discoverd_client::{Client, Registration};
+use flynn_discoverd_client::{Client, Registration, SWITCH_OVER_META};
 use flynn_dns::{Directory, Instance as DnsInstance, ServiceView};
 use flynn_host::Host;
-use flynn_types::discoverd::HOST_SERVICE;
-use flynn_types::discoverd::Instance;
+use flynn_types::discoverd::{HOST_SERVICE, Instance, is_platform_service};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +25,11 @@ impl Directory for RegistryDirectory {
             self.0.instances(name).iter().map(|instance| DnsInstance::from(instance.as_ref())).collect();
         let leader = self.0.leader(name).map(|leader| Arc::new(DnsInstance::from(leader.as_ref())));
         Some(ServiceView { instances, leader })
+    }
+
+    /// Apps cannot mark their own services, because all waiting queries of a host share one limit.
+    fn is_changing_leader(&self, name: &str) -> bool {
+        is_platform_service(name) && self.0.instances(name).iter().any(|peer| peer.meta.contains_key(SWITCH_OVER_META))
     }
 
     fn private_name(&self, client: IpAddr, name: &str) -> Option<Vec<IpAddr>> {

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use flynn_types::discoverd::Instance;
 
+/// While an instance of a database has this metadata, DNS holds back its answers for the database's leader.
+pub const SWITCH_OVER_META: &str = "SWITCH_OVER";
+
 /// Variables that become metadata of an instance.
 const META: [&str; 5] = ["FLYNN_APP_ID", "FLYNN_APP_NAME", "FLYNN_RELEASE_ID", "FLYNN_PROCESS_TYPE", "FLYNN_JOB_ID"];
 

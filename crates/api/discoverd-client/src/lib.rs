@@ -21,7 +21,7 @@ mod watch;
 
 pub use client::{Client, DiscoverdError};
 pub use document::{Document, DocumentWatch, Revision};
-pub use instance::own_instance;
+pub use instance::{SWITCH_OVER_META, own_instance};
 pub use instance_watch::{InstanceWatch, InstanceWatcher};
 pub use registration::Registration;
 pub use view::View;

@@ -14,7 +14,7 @@ use flynn_types::sirenia::{DatabaseInfo, IdKey, Role, Status, Tunables};
 use serde_json::json;
 
 use crate::driver::{Database, Handle};
-use crate::health;
+use crate::{Service, health, switch_over};
 
 /// The timeout for querying the database's status.
 const INFO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +26,7 @@ const PEER_MISSING: &str = "2 of 3 peers, so the next failure stops writes: star
 /// The shared state of the request handlers.
 pub struct Api<P> {
     pub peer: Handle,
+    pub service: Arc<Service>,
     pub database: Arc<dyn Database<P>>,
     pub key: IdKey,
     /// The program's version, for `GET /.well-known/status`.
@@ -93,9 +94,12 @@ async fn well_known<P: crate::Position>(State(api): Shared<P>) -> Response {
 
 async fn stop<P: crate::Position>(State(api): Shared<P>) {
     api.database.prepare_to_stop().await;
-    let peer = api.peer.clone();
     // In its own task: a client that hangs up must not leave a database that runs without a registration.
-    let _ = tokio::spawn(async move { peer.stop().await }).await;
+    let stopping = tokio::spawn(async move {
+        switch_over::announce(&api.service, &api.peer).await;
+        api.peer.stop().await;
+    });
+    let _ = stopping.await;
 }
 
 async fn tunables<P: crate::Position>(State(api): Shared<P>) -> Json<Tunables> {

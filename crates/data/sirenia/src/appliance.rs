@@ -18,6 +18,7 @@ use tracing::{error, info};
 use crate::driver::PeerFailed;
 use crate::{
     Backends, Database, Handle, LocalPeer, Peer, Position, Service, State, Volume, VolumeError, VolumeFiles, api,
+    switch_over,
 };
 
 /// Timeout for stopping the server and deregistering.
@@ -106,7 +107,7 @@ impl<P: Position> Appliance<P> {
             Backends { discovery: service.clone(), database: database.clone(), generations: Arc::new(files) };
         let peer = Peer::start(State::new(me, volume), service.views(), backends);
 
-        let api = api::Api { peer: peer.handle(), database, key, version, default_tunables };
+        let api = api::Api { peer: peer.handle(), service: service.clone(), database, key, version, default_tunables };
         Ok(Self { peer, service, api, identities: Identities::new(Some(&discovery)), linger })
     }
 
@@ -134,17 +135,23 @@ impl<P: Position> Appliance<P> {
         let router = api::router(api, identities).merge(routes);
         let serving = flynn_http::serve(listener, router, stop_serving.clone(), ServerOptions::default());
 
+        // The monitor goes on meanwhile, because clients need what it runs, such as a connection pooler.
+        let planned_stop = async {
+            shutdown.cancelled().await;
+            database.prepare_to_stop().await;
+            switch_over::announce(&service, &handle).await;
+        };
         let lifecycle = async {
             let result = tokio::select! {
-                () = shutdown.cancelled() => Ok(()),
+                () = planned_stop => Ok(()),
                 status = crashed => Err(RunError::Crashed(status)),
                 failed = monitor => Err(RunError::Database(failed)),
                 failed = wait_until_stopped(&mut peer, linger) => Err(failed.into()),
                 never = service.evict_unreachable_partner(&handle) => match never {},
+                never = switch_over::follow_switch_overs(&service, &handle) => match never {},
             };
-            match &result {
-                Ok(()) => database.prepare_to_stop().await,
-                Err(err) => error!(err = err as &dyn std::error::Error, "the peer leaves its cluster"),
+            if let Err(err) = &result {
+                error!(err = err as &dyn std::error::Error, "the peer leaves its cluster");
             }
             if tokio::time::timeout(LEAVE_TIMEOUT, handle.stop()).await.is_err() {
                 error!(

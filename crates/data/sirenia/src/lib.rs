@@ -9,10 +9,12 @@
 //! # Why no acknowledged commit is lost
 //!
 //! 1. A primary acknowledges a commit when its sync has it on disk. So every acknowledged commit is in two logs, the
-//!    primary's and the sync's, and the cluster state names both peers.
+//!    primary's and the sync's, and the cluster state names both peers. The exception is a PostgreSQL commit whose
+//!    wait is cancelled: the server reports it as a success, with a warning.
 //! 2. A peer fences its own database before it declares a generation: nothing is acknowledged or received after the
 //!    position that it reads. Then it writes the state at the index that it last saw. So all commits acknowledged in
-//!    earlier generations end at that position, `init_wal`.
+//!    earlier generations end at that position, `init_wal`. Commits that wait for a new sync may lie after it, and are
+//!    acknowledged in the next generation.
 //! 3. Only the recorded sync takes over, and only if its log reaches `init_wal` in the order of [`Position`]. As the
 //!    sync, it also has every commit acknowledged since then.
 //! 4. A write with an unknown outcome may still be applied. Its author does not resume as primary or sync until another
@@ -59,6 +61,7 @@ mod position;
 pub mod process;
 mod service;
 mod state;
+mod switch_over;
 pub mod tenants;
 pub mod variables;
 mod volume;
@@ -76,6 +79,7 @@ pub use machine::next;
 pub use position::{GenerationOffset, Position};
 pub use service::{Service, ServiceViews};
 pub use state::{LocalPeer, State, Volume};
+pub use switch_over::follow_switch_overs;
 pub use volume::{VolumeError, VolumeFiles};
 
 /// How long writes may wait for a new sync. This is longer than a failover. After that, an error tells an app more than silence.

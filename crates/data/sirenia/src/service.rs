@@ -1,5 +1,6 @@
 //! Stores the cluster state and the peer's registration in a discoverd service.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -7,10 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::Utc;
-use flynn_discoverd_client::{Client, DiscoverdError, Registration, Watch};
+use flynn_discoverd_client::{Client, DiscoverdError, Registration, SWITCH_OVER_META, Watch};
 use flynn_types::discoverd::{EventKind, Instance, LeaderType, ServiceConfig, ServiceMeta};
 use flynn_types::sirenia::{ClusterState, PeerInfo, Role};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tracing::{error, warn};
 
 use crate::driver::{Discovery, Handle, Views};
@@ -29,16 +30,34 @@ const MAX_FAILED_PROBES: u32 = 3;
 pub struct Service {
     client: Client,
     name: String,
+    instance: Instance,
     registration: Mutex<Option<Registration>>,
+    marked_instances: watch::Sender<BTreeMap<String, String>>,
 }
 
 impl Service {
     /// Creates the service if needed, with a manually set leader, and registers the peer.
     pub async fn join(client: &Client, name: &str, instance: Instance) -> Result<Self, DiscoverdError> {
         client.add_service(name, &ServiceConfig { leader_type: LeaderType::Manual }).await?;
-        let registration = Mutex::new(Some(client.register(name, instance)));
+        let registration = Mutex::new(Some(client.register(name, instance.clone())));
         let client = client.clone().with_retry_timeout(WRITE_TIMEOUT);
-        Ok(Self { client, name: name.to_owned(), registration })
+        Ok(Self { client, name: name.to_owned(), instance, registration, marked_instances: watch::Sender::default() })
+    }
+
+    /// Adds the mark of a switch-over to this peer's registration, or removes it.
+    pub(crate) async fn mark_switch_over(&self, mark: Option<&str>) {
+        let mut instance = self.instance.clone();
+        if let Some(mark) = mark {
+            instance.meta.insert(SWITCH_OVER_META.to_owned(), mark.to_owned());
+        }
+        if let Some(registration) = &*self.registration.lock().await {
+            registration.update(instance);
+        }
+    }
+
+    /// Follows the marks by the ids of their instances, as of the last view.
+    pub(crate) fn marked_instances(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.marked_instances.subscribe()
     }
 
     /// Deregisters the sync of this primary, or the primary of this sync, when its host has vanished. Its registration
@@ -73,7 +92,12 @@ impl Service {
 
     /// Starts watching the service.
     pub fn views(&self) -> ServiceViews {
-        ServiceViews { watch: self.client.watch(&self.name), complete: false, last: View::default() }
+        ServiceViews {
+            watch: self.client.watch(&self.name),
+            complete: false,
+            last: View::default(),
+            marked_instances: self.marked_instances.clone(),
+        }
     }
 }
 
@@ -120,6 +144,7 @@ pub struct ServiceViews {
     /// Whether the first replay is over.
     complete: bool,
     last: View,
+    marked_instances: watch::Sender<BTreeMap<String, String>>,
 }
 
 #[async_trait]
@@ -139,6 +164,15 @@ impl ServiceViews {
     fn view(&mut self) -> View {
         let current = self.watch.view();
         self.last.peers = current.instances.values().cloned().collect();
+
+        let mut marked = BTreeMap::new();
+        for peer in &mut self.last.peers {
+            if let Some(mark) = peer.meta.remove(SWITCH_OVER_META) {
+                marked.insert(peer.id.clone(), mark);
+            }
+        }
+        self.marked_instances.send_replace(marked);
+
         self.last.at = Utc::now().into();
         if let Some(meta) = &current.meta {
             match ClusterState::from_meta(meta) {

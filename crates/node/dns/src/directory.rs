@@ -9,6 +9,11 @@ pub trait Directory: Send + Sync + 'static {
     /// Returns the service with this lower-case name, if it exists.
     fn service(&self, name: &str) -> Option<ServiceView>;
 
+    /// Whether the service's leader is being replaced as planned. Queries for the leader then wait for its successor.
+    fn is_changing_leader(&self, _name: &str) -> bool {
+        false
+    }
+
     /// Returns the addresses of a lower-case name outside of the zone that only some clients know, such as `db` in a project.
     /// With `None`, the query is forwarded.
     fn private_name(&self, _client: IpAddr, _name: &str) -> Option<Vec<IpAddr>> {

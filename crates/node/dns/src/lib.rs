@@ -11,7 +11,7 @@
 //! The codec is our own. A response for a discoverd name consists of the query's bytes plus records that point into
 //! them, which preserves the query's letter case and needs no allocation.
 //!
-//! **Invariant:** a discoverd name is resolved inside the process, without waiting.
+//! **Invariant:** a discoverd name is resolved inside the process. Only a query for a leader that is being replaced waits.
 //! **Invariant:** parsing never panics and checks every index; `wire` and `zone` are pure except for the shuffle.
 //! **Invariant:** the server never forwards to an address that it listens on.
 

@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -23,6 +24,12 @@ use crate::{tcp, udp};
 const RECEIVE_BUFFER: usize = 1 << 20;
 /// How long queries in flight may take to finish during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The longest wait for a new leader. The resolvers of glibc, musl and Go give an attempt five seconds.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Short, because it adds to the pause that an app sees.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Further queries for leaders are answered at once, so that half of the room for waiting queries stays free for other names.
+const MAX_LEADER_WAITS: usize = udp::MAX_WAITING_QUERIES / 2;
 /// Ports tried until one is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 20;
 
@@ -237,6 +244,7 @@ pub(crate) struct Shared {
     zone: Zone,
     directory: Arc<dyn Directory>,
     forwarder: Forwarder,
+    leader_waits: Semaphore,
     local: AtomicU64,
     forwarded: AtomicU64,
     malformed: AtomicU64,
@@ -247,8 +255,8 @@ pub(crate) struct Shared {
 pub(crate) enum Reply {
     /// The response is in the buffer.
     Ready,
-    /// The query must be forwarded to the upstreams.
-    Forward,
+    /// The query has to wait for the upstreams or for a new leader.
+    Later,
     /// The packet is dropped.
     None,
 }
@@ -259,6 +267,7 @@ impl Shared {
             zone: Zone::new(domain),
             directory,
             forwarder,
+            leader_waits: Semaphore::new(MAX_LEADER_WAITS),
             local: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             malformed: AtomicU64::new(0),
@@ -283,26 +292,45 @@ impl Shared {
                 return Reply::Ready;
             }
         };
-        let limit = max_response_len(&query, transport);
+        if self.awaits_leader(&query) {
+            return Reply::Later;
+        }
+        self.reply_now(&query, client, transport, scratch, out)
+    }
+
+    fn awaits_leader(&self, query: &Query<'_>) -> bool {
+        self.zone.leader_asked_for(query).is_some_and(|service| self.directory.is_changing_leader(service))
+    }
+
+    /// Answers from the directory or the cache, if the name is there.
+    fn reply_now(
+        &self,
+        query: &Query<'_>,
+        client: IpAddr,
+        transport: Transport,
+        scratch: &mut Scratch,
+        out: &mut Vec<u8>,
+    ) -> Reply {
+        let limit = max_response_len(query, transport);
         let available = self.forwarder.is_available();
         let prefix_labels = query.name.labels_before(&self.zone.labels);
         let private =
             if prefix_labels.is_none() { self.directory.private_name(client, &query.name.text()) } else { None };
         if prefix_labels.is_none() && private.is_none() && available {
             self.forwarded.fetch_add(1, Ordering::Relaxed);
-            let cached = self.forwarder.write_cached(&query, transport, limit, out);
-            return if cached { Reply::Ready } else { Reply::Forward };
+            let cached = self.forwarder.write_cached(query, transport, limit, out);
+            return if cached { Reply::Ready } else { Reply::Later };
         }
-        let mut response = ResponseWriter::new(&query, limit, available, out);
+        let mut response = ResponseWriter::new(query, limit, available, out);
         match prefix_labels {
             _ if query.edns.is_some_and(|edns| edns.version != 0) => response.bad_version(),
             None => match private {
-                Some(addresses) => respond_with_addresses(&query, addresses, &mut response),
+                Some(addresses) => respond_with_addresses(query, addresses, &mut response),
                 None => response.code(rcode::SERVFAIL),
             },
             Some(_) if !matches!(query.qclass, CLASS_IN | CLASS_ANY) => response.code(rcode::REFUSED),
             Some(prefix_labels) => {
-                self.zone.respond(&query, prefix_labels, transport, &*self.directory, scratch, &mut response);
+                self.zone.respond(query, prefix_labels, transport, &*self.directory, scratch, &mut response);
             }
         }
         response.finish();
@@ -310,10 +338,20 @@ impl Shared {
         Reply::Ready
     }
 
-    /// Forwards a packet for which [`Shared::reply`] returned [`Reply::Forward`], and returns the response.
-    pub(crate) async fn forward(&self, packet: &[u8], transport: Transport) -> Vec<u8> {
+    /// Handles a packet for which [`Shared::reply`] returned [`Reply::Later`], and returns the response.
+    pub(crate) async fn reply_later(&self, packet: &[u8], client: IpAddr, transport: Transport) -> Vec<u8> {
         let mut out = Vec::new();
         let Ok(query) = Query::parse(packet) else { return out };
+        if self.zone.leader_asked_for(&query).is_some() {
+            let deadline = Instant::now() + LEADER_TIMEOUT;
+            let permit = self.leader_waits.try_acquire();
+            while permit.is_ok() && self.awaits_leader(&query) && Instant::now() < deadline {
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+            }
+            self.reply_now(&query, client, transport, &mut Scratch::default(), &mut out);
+            return out;
+        }
+
         let limit = max_response_len(&query, transport);
         match self.forwarder.forward(&query, transport, limit).await {
             Ok(response) => response,

@@ -64,7 +64,7 @@ async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken
         match shared.reply(&packet, client, Transport::Tcp, &mut Scratch::default(), &mut response) {
             Reply::None => return Ok(()), // the client does not speak DNS
             Reply::Ready => {}
-            Reply::Forward => response = shared.forward(&packet, Transport::Tcp).await,
+            Reply::Later => response = shared.reply_later(&packet, client, Transport::Tcp).await,
         }
         let length = u16::try_from(response.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
         response.splice(0..0, length.to_be_bytes());

@@ -14,8 +14,8 @@ use crate::server::{Reply, Shared, Shutdown};
 use crate::zone::{Scratch, Transport};
 
 const MAX_QUERY_LEN: usize = 4096;
-/// Maximum number of queries that wait for upstreams. Further queries are dropped, and their clients retry.
-const MAX_PENDING_FORWARDS: usize = 2048;
+/// Maximum number of queries that wait for upstreams or leaders. Further queries are dropped, and their clients retry.
+pub(crate) const MAX_WAITING_QUERIES: usize = 2048;
 
 /// Serves the non-blocking `socket` until shutdown. Returns when the thread has exited.
 pub(crate) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>, tasks: TaskTracker, shutdown: Shutdown) {
@@ -91,16 +91,16 @@ impl Worker {
         match self.shared.reply(packet, client.ip(), Transport::Udp, scratch, response) {
             Reply::None => {}
             Reply::Ready => send(&self.socket, response, client),
-            Reply::Forward if self.tasks.len() >= MAX_PENDING_FORWARDS => {}
-            Reply::Forward => {
+            Reply::Later if self.tasks.len() >= MAX_WAITING_QUERIES => {}
+            Reply::Later => {
                 let (shared, socket, abort) =
                     (Arc::clone(&self.shared), Arc::clone(&self.socket), self.shutdown.abort.clone());
                 let query = packet.to_vec();
-                let forwarding = abort.run_until_cancelled_owned(async move {
-                    let response = shared.forward(&query, Transport::Udp).await;
+                let replying = abort.run_until_cancelled_owned(async move {
+                    let response = shared.reply_later(&query, client.ip(), Transport::Udp).await;
                     send(&socket, &response, client);
                 });
-                self.tasks.spawn_on(forwarding, &self.runtime);
+                self.tasks.spawn_on(replying, &self.runtime);
             }
         }
     }

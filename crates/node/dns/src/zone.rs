@@ -43,6 +43,15 @@ impl Zone {
         Self { labels: labels.map(|label| label.to_ascii_lowercase().into_bytes()).collect() }
     }
 
+    /// Returns the service whose leader the query asks for, if it asks for one.
+    pub(crate) fn leader_asked_for<'a>(&self, query: &'a Query<'_>) -> Option<&'a str> {
+        let name = &query.name;
+        if name.labels_before(&self.labels) != Some(2) || name.label(0) != b"leader" {
+            return None;
+        }
+        std::str::from_utf8(name.label(1)).ok()
+    }
+
     /// Writes the records for `query`, whose name has `prefix_labels` labels before the zone's.
     pub(crate) fn respond(
         &self,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_discoverd::{Config, Discoverd};
+use flynn_discoverd_client::SWITCH_OVER_META;
 use flynn_http::ServerOptions;
-use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeFiles, api};
+use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeFiles, api, follow_switch_overs};
 use flynn_sirenia_client::{Client, PeerError};
-use flynn_types::discoverd::Instance;
+use flynn_types::discoverd::{EventKind, Instance};
 use flynn_types::sirenia::{IdKey, PeerId, Role, Tunables};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -76,25 +77,29 @@ impl Cluster {
         let meta = [(KEY.to_owned(), name(number))].into();
         let instance = Instance::new("tcp", &addr.to_string(), meta);
         let directory = tempfile::tempdir().unwrap();
-        let service = Service::join(&self.client, SERVICE, instance.clone()).await.unwrap();
+        let service = Arc::new(Service::join(&self.client, SERVICE, instance.clone()).await.unwrap());
         // Peers are of different age, so that the first one is known.
         self.client.wait_for_instances(SERVICE, number + 1, timeout()).await.unwrap();
         let me = LocalPeer { id: PeerId(name(number)), key: key(), singleton: false };
         let views = service.views();
         let database = Arc::new(PeerDatabase { all: self.databases.clone(), number });
         let backends = Backends::<LogPosition> {
-            discovery: Arc::new(service),
+            discovery: service.clone(),
             database: database.clone(),
             generations: Arc::new(VolumeFiles::open(directory.path()).await.unwrap()),
         };
         let peer = Peer::start(State::new(me, Volume::default()), views, backends);
         let api = api::Api {
             peer: peer.handle(),
+            service: service.clone(),
             database,
             key: key(),
             version: "v20261124.0".into(),
             default_tunables: tunables(0, "max_connections"),
         };
+        let handle = peer.handle();
+        tokio::spawn(async move { follow_switch_overs(&service, &handle).await });
+
         let stop = CancellationToken::new();
         tokio::spawn(flynn_http::serve(
             listener,
@@ -171,5 +176,35 @@ async fn peers_over_a_real_discoverd_take_over_and_serve_their_api() {
         databases.lost(1)
     };
     assert_eq!(lost, [0; 0]);
+    cluster.discoverd.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_planned_stop_of_the_primary_is_marked_until_its_successor_takes_writes() {
+    let cluster = Cluster::new(3).await;
+    let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
+    cluster.during(first.client.wait_for_read_write(timeout())).await.unwrap();
+    cluster.during(second.client.wait_for_sync(&third.instance, None, timeout())).await.unwrap();
+    let mut watch = cluster.client.watch(SERVICE);
+    while watch.next().await.kind != EventKind::Current {}
+
+    let observe = async {
+        for is_marked in [true, false] {
+            while watch.view().instances.values().any(|peer| peer.meta.contains_key(SWITCH_OVER_META)) != is_marked {
+                watch.next().await;
+                let next_sync = &watch.view().instances[&third.instance.id];
+                assert!(!next_sync.meta.contains_key(SWITCH_OVER_META), "a second switch-over has begun");
+            }
+        }
+        second.client.status().await.unwrap()
+    };
+    let switch_over = async { tokio::join!(first.client.stop(), tokio::time::timeout(timeout(), observe)) };
+    let (stopped, status) = cluster.during(switch_over).await;
+
+    stopped.unwrap();
+    assert!(status.unwrap().database.unwrap().read_write);
+    assert_eq!(watch.view().leader.as_ref().unwrap().id, second.instance.id);
+    let state = serde_json::to_string(&watch.view().meta).unwrap();
+    assert!(!state.contains(SWITCH_OVER_META), "{state}");
     cluster.discoverd.shutdown().await;
 }

@@ -21,11 +21,16 @@ pub(crate) fn response_timeout() -> Duration {
 pub(crate) struct Registry {
     pub(crate) services: Mutex<BTreeMap<String, ServiceView>>,
     pub(crate) incomplete: bool,
+    pub(crate) is_changing_leaders: Mutex<bool>,
 }
 
 impl Directory for Registry {
     fn service(&self, name: &str) -> Option<ServiceView> {
         self.services.lock().unwrap().get(name).cloned()
+    }
+
+    fn is_changing_leader(&self, _name: &str) -> bool {
+        *self.is_changing_leaders.lock().unwrap()
     }
 
     fn is_complete(&self) -> bool {
@@ -49,8 +54,8 @@ pub(crate) fn instance(proto: &str, addr: &str) -> Instance {
 
 /// Starts a server on a port reserved for this test. Servers set `SO_REUSEPORT`, so two tests that bind port 0 could
 /// get the same port.
-pub(crate) fn start(registry: Registry, upstreams: Vec<SocketAddr>) -> (DnsServer, SocketAddr) {
-    let registry = Arc::new(registry);
+pub(crate) fn start(registry: impl Into<Arc<Registry>>, upstreams: Vec<SocketAddr>) -> (DnsServer, SocketAddr) {
+    let registry: Arc<Registry> = registry.into();
     let started = (0..10).find_map(|_| {
         let addr = (Ipv4Addr::LOCALHOST, flynn_test_support::port::reserve()).into();
         let config = DnsConfig { listen: vec![addr], upstreams: upstreams.clone(), ..DnsConfig::default() };

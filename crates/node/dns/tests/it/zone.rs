@@ -5,14 +5,15 @@ use std::process::Command;
 use std::sync::Arc;
 
 use flynn_dns::ServiceView;
-use hickory_proto::op::ResponseCode;
+use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, RecordType};
+use tokio::net::UdpSocket;
 
-use crate::support::{Registry, instance, ip, query, start, tcp, texts, udp, with_edns};
+use crate::support::{Registry, instance, ip, query, response_timeout, start, tcp, texts, udp, with_edns};
 
 const FIVE: [&str; 5] = ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80"];
 
-fn addresses(message: &hickory_proto::op::Message) -> BTreeSet<std::net::IpAddr> {
+fn addresses(message: &Message) -> BTreeSet<std::net::IpAddr> {
     message.answers.iter().filter_map(|record| record.data.ip_addr()).collect()
 }
 
@@ -215,4 +216,39 @@ async fn dig_understands_the_answers() {
     );
     let version = dig(&["+edns=1", "+noednsneg", "web.discoverd"]);
     assert!(version.contains("status: BADVERS"), "{version}");
+}
+
+#[tokio::test]
+async fn a_client_that_asks_during_a_switch_over_gets_the_successor() {
+    let registry = Arc::new(Registry::default().with("db", &["10.0.0.1:80", "10.0.0.2:80"]));
+    *registry.is_changing_leaders.lock().unwrap() = true;
+    let (_server, addr) = start(Arc::clone(&registry), vec![]);
+
+    let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    client.connect(addr).await.unwrap();
+    let next_answer = async || {
+        let mut packet = [0; 512];
+        let len = tokio::time::timeout(response_timeout(), client.recv(&mut packet)).await.unwrap().unwrap();
+        addresses(&Message::from_vec(&packet[..len]).unwrap())
+    };
+    for name in ["Leader.db.discoverd.", "db.discoverd."] {
+        client.send(&query(name, RecordType::A).to_vec().unwrap()).await.unwrap();
+    }
+    assert_eq!(next_answer().await.len(), 2, "the second query does not wait");
+
+    registry.services.lock().unwrap().get_mut("db").unwrap().leader = Some(instance("tcp", "10.0.0.2:80").into());
+    *registry.is_changing_leaders.lock().unwrap() = false;
+    assert_eq!(next_answer().await, [ip("10.0.0.2")].into());
+}
+
+#[tokio::test]
+async fn a_client_gets_the_present_leader_if_a_switch_over_does_not_end() {
+    let registry = Registry { is_changing_leaders: true.into(), ..Registry::default() };
+    let (_server, addr) = start(registry.with("db", &["10.0.0.1:80"]), vec![]);
+
+    let question = query("leader.db.discoverd.", RecordType::A);
+    let (over_udp, over_tcp) = tokio::join!(udp(addr, &question), tcp(addr, &question));
+
+    assert_eq!(addresses(&over_udp), [ip("10.0.0.1")].into());
+    assert_eq!(addresses(&over_tcp), [ip("10.0.0.1")].into());
 }

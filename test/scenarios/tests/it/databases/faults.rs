@@ -23,6 +23,12 @@ fn cut_power(app: &DatabaseApp<'_>, host: usize) {
     }
 }
 
+#[expect(clippy::print_stderr, reason = "the pauses are a result")]
+fn replace_peers(app: &DatabaseApp<'_>, provider: &str) {
+    app.wait_until_whole().unwrap();
+    eprintln!("a new release of {provider}: {:.1?}", app.replace_peers(provider).unwrap());
+}
+
 #[test]
 fn an_app_without_timeouts_goes_on_when_the_primary_of_each_engine_loses_its_host() {
     let options = ClusterOptions { hosts: 3, disk_bytes: Some(8 << 30), ..ClusterOptions::default() };
@@ -30,6 +36,10 @@ fn an_app_without_timeouts_goes_on_when_the_primary_of_each_engine_loses_its_hos
     let platform = cluster(options, &images, None);
     let user = User::at(&platform).unwrap();
     let app = DatabaseApp::start(&platform, &user).unwrap();
+
+    for provider in ["postgres", "redis", "mysql"] {
+        replace_peers(&app, provider);
+    }
 
     // Primaries that share a host are struck by the same power cut.
     let mut remaining: Vec<_> = app.instances.keys().copied().collect();
@@ -67,9 +77,8 @@ mod slow {
         let user = User::at(&platform).unwrap();
         let app = DatabaseApp::start(&platform, &user).unwrap();
 
-        for name in app.instances.values() {
-            let pauses = app.check_writes_across(|| app.run(&format!("flynn -a {name} env set NOTE=new")).map(drop));
-            eprintln!("a new release of {name}: {:.1?}", pauses.unwrap());
+        for provider in app.instances.keys() {
+            replace_peers(&app, provider);
         }
 
         let providers: Vec<_> = app.instances.keys().collect();
