@@ -248,10 +248,11 @@ impl Step<'_> {
         }
 
         let id = self.notes.job_id.as_deref().unwrap_or_default();
-        match plan.run_once(self.api, id, MASK_TIMEOUT).await? {
-            Some(problem) => Err(invalid("", format!("the masking command has failed: {problem}"))),
-            None => Ok(()),
-        }
+        let Some(problem) = plan.run_once(self.api, id, MASK_TIMEOUT).await? else { return Ok(()) };
+        let output = problem.to_lowercase();
+        let was_blocked = output.contains("enetunreach") || output.contains("network is unreachable");
+        let hint = if was_blocked { " (it cannot connect to anything outside of the cluster)" } else { "" };
+        Err(invalid("", format!("the masking command has failed{hint}: {problem}")))
     }
 }
 
