@@ -34,7 +34,7 @@ impl Postgres {
             return Ok(());
         }
         state.applied = None;
-        let has_template = self.volume_dir.is_standby() || (state.has_template && self.running().is_some());
+        state.has_template = self.volume_dir.is_standby() || (state.has_template && self.running().is_some());
         self.prepare_primary(state, cluster, &initial, &ack_policy).await?;
         let mut sql = self.sql().await?;
         // Record the generation before any commit can be acknowledged in it.
@@ -42,7 +42,7 @@ impl Postgres {
 
         // No standby can copy the data before it has a slot, so every copy has the template. A running server must
         // not prepare it again, because a `CREATE DATABASE` that waits for the next sync keeps the template locked.
-        if !has_template {
+        if !state.has_template {
             setup::prepare_template(&mut self.sql_in("template1").await?).await?;
         }
         state.has_template = true;
