@@ -157,8 +157,8 @@ impl<'a> DatabaseApp<'a> {
         self.check_writes_without(None, change)
     }
 
-    /// Replaces each peer of a provider's server, as an update does. Connections may be closed, but no new one may be refused,
-    /// and no worker of Celery may exit.
+    /// Replaces each peer of a provider's server, as an update does. Connections may be closed, but no new one may be refused
+    /// before it has waited for four seconds, and no worker of Celery may exit.
     pub fn replace_peers(&self, provider: &str) -> anyhow::Result<Pauses> {
         let since = now();
         let name = &self.instances[provider];

@@ -9,7 +9,6 @@ use flynn_sirenia::{
     Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, log_archive, tenants,
 };
 use flynn_types::engine::{Engine, InstanceName};
-use flynn_types::sirenia::Role;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -93,9 +92,7 @@ pub fn rules() -> Vec<Rule> {
 async fn monitor_primary(database: &Postgres, peer: &Handle) -> PostgresError {
     loop {
         tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
-        let info = peer.snapshot().peer;
-        let can_hand_over =
-            info.role == Role::Primary && info.state.is_some_and(|it| !it.asyncs.is_empty() && it.freeze.is_none());
+        let can_hand_over = peer.snapshot().successor().is_some();
         if can_hand_over && let Err(full @ PostgresError::Full { .. }) = database.check_free_space() {
             return full;
         }

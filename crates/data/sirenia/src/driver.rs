@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use chrono::Utc;
 use flynn_types::discoverd::Instance;
-use flynn_types::sirenia::{ClusterState, Config, DatabaseInfo, PeerInfo, Tunables};
+use flynn_types::sirenia::{ClusterState, Config, DatabaseInfo, PeerInfo, Role, Tunables};
 use flynn_types::time::GoTime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -111,6 +111,15 @@ pub struct PeerSnapshot {
     pub synced_downstream: Option<Instance>,
     /// Whether the peer has left its cluster.
     pub left: bool,
+}
+
+impl PeerSnapshot {
+    /// Returns the peer that takes over if this one is the primary and stops. The sync does so only if an async can follow it.
+    pub fn successor(&self) -> Option<&Instance> {
+        let cluster = self.peer.state.as_ref()?;
+        let is_replaceable = self.peer.role == Role::Primary && cluster.freeze.is_none() && !cluster.asyncs.is_empty();
+        cluster.sync.as_ref().filter(|_| is_replaceable)
+    }
 }
 
 /// Why a peer exited without being stopped.

@@ -28,7 +28,7 @@ const TAKING_OVER: &str = "taking-over";
 
 /// Makes new connections wait, if this peer is a primary that another peer can succeed. The caller stops the peer next.
 pub(crate) async fn announce(service: &Arc<Service>, peer: &Handle) {
-    let Some(successor) = successor_of(&peer.snapshot()) else { return };
+    let Some(successor) = peer.snapshot().successor().map(|sync| sync.id.clone()) else { return };
     service.mark_switch_over(Some(LEAVING)).await;
 
     // The mark normally ends with the registration, but a server may fail to stop.
@@ -43,13 +43,6 @@ pub(crate) async fn announce(service: &Arc<Service>, peer: &Handle) {
         info!("the sync has not confirmed the switch-over: new connections may be refused until it leads");
     }
     tokio::time::sleep(SETTLE_DELAY).await;
-}
-
-/// Returns the instance id of the sync. It takes over only if an async can become the next sync.
-fn successor_of(snapshot: &PeerSnapshot) -> Option<String> {
-    let cluster = snapshot.peer.state.as_ref()?;
-    let is_replaceable = snapshot.peer.role == Role::Primary && cluster.freeze.is_none() && !cluster.asyncs.is_empty();
-    cluster.sync.as_ref().filter(|_| is_replaceable).map(|sync| sync.id.clone())
 }
 
 /// Continues each switch-over that the primary announces while this peer is the sync.

@@ -28,7 +28,7 @@ const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Short, because it adds to the pause that an app sees.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Further queries for leaders are answered at once, so that half of the room for waiting queries stays free for other names.
+/// Further queries for leaders are answered at once, so that half of the room for waiting UDP queries stays free for other names.
 const MAX_LEADER_WAITS: usize = udp::MAX_WAITING_QUERIES / 2;
 /// Ports tried until one is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 20;
