@@ -5,7 +5,7 @@ use std::process::Command;
 
 use flynn_harness::wait_until;
 use flynn_pebble::{Options, Pebble, Program};
-use flynn_scenarios::{CHANGE_TIMEOUT, KEY, Platform, Servers, forward_port};
+use flynn_scenarios::{CHANGE_TIMEOUT, KEY, Platform, Report, Servers, forward_port};
 use flynn_test_buckets::{Bucket, CloudProvider};
 use http::Method;
 use serde_json::{Value, json};
@@ -110,7 +110,12 @@ fn a_server_without_a_domain_gets_an_app_and_then_a_domain_certificates_backups_
     ];
     go_through_the_checklist(&servers, link, &pebble, &bucket, &credentials);
 
-    assert_contains(&servers.run(0, "flynn-host status").unwrap(), &["The cluster is healthy", SECOND]);
+    // The server shares the disk of this machine, whose filling is no result of the test.
+    let has_no_problem = |report: &Report| {
+        report.healthy && report.warnings.iter().all(|warning| warning.problem.starts_with("the disk of"))
+    };
+    Report::wait_until(servers.platform.cluster.host(0), "the status has no warning", has_no_problem).unwrap();
+    assert_contains(&servers.run(0, "flynn-host status").unwrap(), &[SECOND]);
 
     // The client, its pin and the repository's remote are still those of the first domain.
     let name = Platform::domain("shop");
