@@ -131,7 +131,9 @@ impl VolumeManager {
     /// Returns the size that one more backup may have. Blocks.
     pub fn room_for_backup(&self) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.inner.root)?;
-        let (share, free) = (disk.f_blocks * disk.f_frsize / DISK_SHARE, disk.f_bavail * disk.f_frsize);
+        // Reserved blocks are no part of the disk's size, as in df(1) and in the status.
+        let usable_blocks = disk.f_blocks - disk.f_bfree + disk.f_bavail;
+        let (share, free) = (usable_blocks * disk.f_frsize / DISK_SHARE, disk.f_bavail * disk.f_frsize);
 
         let files = entries(&self.inner.root.join("backups")).flat_map(|folder| entries(&folder));
         let used: u64 = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
