@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::processes::{ProcessReader, read_proc};
 use super::{Quotas, plan};
-use crate::{Account, Postgres};
+use crate::{Account, Lsn, Postgres};
 
 /// How long a limit that stopped a query stays in the reports.
 pub(super) const REPORT_PERIOD: Duration = Duration::from_secs(30);
@@ -165,7 +165,9 @@ fn parallel_memory_bytes() -> u64 {
 
 /// Whether the process's title ends like `COMMIT waiting for 0/3000060`. Cancelling that wait would acknowledge the commit.
 fn waits_for_sync(pid: Pid) -> bool {
-    read_proc(pid, "cmdline").contains(" waiting for ")
+    let title = read_proc(pid, "cmdline");
+    let awaited = title.trim_end_matches([' ', '\0']).rsplit_once(" waiting for ");
+    awaited.is_some_and(|(_, position)| position.parse::<Lsn>().is_ok())
 }
 
 /// Returns the role of a process that runs queries. The server's other processes must not be limited: their failure is fatal.
