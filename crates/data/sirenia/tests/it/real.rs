@@ -186,7 +186,8 @@ async fn a_planned_stop_of_the_primary_is_marked_until_its_successor_takes_write
     cluster.during(first.client.wait_for_read_write(timeout())).await.unwrap();
     cluster.during(second.client.wait_for_sync(&third.instance, None, timeout())).await.unwrap();
     let mut watch = cluster.client.watch(SERVICE);
-    while watch.next().await.kind != EventKind::Current {}
+    let replay = async { while watch.next().await.kind != EventKind::Current {} };
+    tokio::time::timeout(timeout(), replay).await.unwrap();
 
     let observe = async {
         for is_marked in [true, false] {
