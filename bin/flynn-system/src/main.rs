@@ -71,6 +71,8 @@ enum Component {
     Mongodb(appliance::Options),
     /// Creates and removes databases for apps
     PostgresApi,
+    /// Keeps the pooled connections of a host's apps open while their primary changes
+    PostgresPooler,
     /// Takes a step of `flynn cluster upgrade-database`
     #[command(subcommand, hide = true)]
     PostgresUpgrade(postgres_upgrade::Step),
@@ -152,6 +154,7 @@ fn main() -> ExitCode {
         Component::Mariadb(options) => appliance::run_mariadb(&options).map(|()| ExitCode::SUCCESS),
         Component::Mongodb(options) => appliance::run_mongodb(&options).map(|()| ExitCode::SUCCESS),
         Component::PostgresApi => postgres::run_provider().map(|()| ExitCode::SUCCESS),
+        Component::PostgresPooler => postgres::run_pooler().map(|()| ExitCode::SUCCESS),
         Component::PostgresUpgrade(step) => postgres_upgrade::run(step).map(|()| ExitCode::SUCCESS),
         Component::Restore(options) => restore::run(options),
         Component::Router(options) => router::run(&options, &vars),

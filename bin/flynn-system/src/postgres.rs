@@ -1,8 +1,9 @@
-//! `flynn-system postgres` and `flynn-system postgres-api`.
+//! `flynn-system postgres`, `flynn-system postgres-pooler` and `flynn-system postgres-api`.
 
 use anyhow::Context as _;
+use flynn_catalogue::pooler;
 use flynn_postgres::provider::{self, ProviderConfig};
-use flynn_postgres::{Account, Passwords, PeerConfig, Quotas, Settings};
+use flynn_postgres::{Account, LocalPooler, Passwords, PeerConfig, Quotas, Settings};
 use flynn_types::controller::TlsCert;
 use flynn_types::engine::InstanceName;
 
@@ -39,15 +40,39 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         port: SERVER_PORT,
         password: passwords()?,
         account: Account::of_server()?,
-        certificate: var("TLS_CERTIFICATE").zip(var("TLS_KEY")).map(|(cert, key)| TlsCert {
-            cert,
-            key,
-            ..TlsCert::default()
-        }),
+        certificate: certificate(),
         dedicated_memory: is_dedicated.then_some(quotas.server_memory_bytes),
     };
     let config = PeerConfig { settings, quotas, membership: membership(&component, service(), SERVER_PORT)? };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)
+}
+
+/// Runs the pooler of one host for an instance.
+pub(crate) fn run_pooler() -> anyhow::Result<()> {
+    component::run("postgres-pooler", start_pooler)
+}
+
+async fn start_pooler(component: Component) -> anyhow::Result<()> {
+    let database = InstanceName::parse(&service()).context("FLYNN_POSTGRES names no database instance")?;
+    let port = database.engine.pool_port.context("the instance's engine has no pool")?;
+
+    let mut instance = component.instance("tcp", port)?;
+    for name in [pooler::HOST, pooler::REVISION] {
+        instance.meta.insert(name.to_owned(), var(name).with_context(|| format!("{name} is missing"))?);
+    }
+
+    let local_pooler = LocalPooler {
+        database,
+        address: instance.addr.parse()?,
+        host: instance.meta[pooler::HOST].clone(),
+        discovery: discovery(&component)?,
+        instance,
+        password: passwords()?.current,
+        certificate: certificate().context("TLS_CERTIFICATE or TLS_KEY is missing")?,
+        // This folder is in memory, so the pooler can still follow the primary when the host's disk is full.
+        dir: "/dev/shm".into(),
+    };
+    Ok(local_pooler.run(component.shutdown).await?)
 }
 
 /// Serves the provider of databases.
@@ -64,6 +89,10 @@ async fn start_provider(component: Component) -> anyhow::Result<()> {
         instance: component.instance("http", listener.local_addr()?.port())?,
     };
     Ok(provider::run(config, listener, component.shutdown).await?)
+}
+
+fn certificate() -> Option<TlsCert> {
+    Some(TlsCert { cert: var("TLS_CERTIFICATE")?, key: var("TLS_KEY")?, ..TlsCert::default() })
 }
 
 fn service() -> String {

@@ -46,10 +46,26 @@ class Sql:
         return {row[0] for row in self.cursor.fetchall()}
 
 
-def postgres(variable: str) -> Sql:
-    connection = psycopg2.connect(ENV[variable])
+def postgres() -> Sql:
+    connection = psycopg2.connect(ENV["DATABASE_URL"])
     connection.autocommit = True
     return Sql(connection)
+
+
+class Pool(Sql):
+    """Spends much of its time in a transaction, so that a switch-over finds one that is open."""
+
+    def __init__(self) -> None:
+        url = ENV["DATABASE_CONNECTION_POOL_URL"]
+        connection = psycopg2.connect(url, sslmode="verify-full", sslrootcert="/etc/database-ca.crt")
+        connection.autocommit = True
+        super().__init__(connection)
+
+    def write(self, key: str) -> None:
+        self.cursor.execute("BEGIN")
+        super().write(key)
+        time.sleep(WRITE_INTERVAL)
+        self.cursor.execute("COMMIT")
 
 
 def mysql() -> Sql:
@@ -92,8 +108,8 @@ class Mongo:
 
 
 STORES: dict[str, Callable[[], Sql | Redis | Mongo]] = {
-    "postgres": lambda: postgres("DATABASE_URL"),
-    "pool": lambda: postgres("DATABASE_CONNECTION_POOL_URL"),
+    "postgres": postgres,
+    "pool": Pool,
     "mysql": mysql,
     "redis": Redis,
     "confirmed redis": ConfirmedRedis,
@@ -108,7 +124,10 @@ lock_holders: dict[str, Sql] = {}
 
 
 def keep_writing(name: str) -> None:
-    """Reconnects at once when a connection that has worked fails, as pools do. If that fails too, the app has been refused."""
+    """Reconnects at once when a connection that has worked fails, as pools do. If that fails too, the app has been refused.
+
+    A client of the platform's pool must not see even the first failure.
+    """
     while True:
         has_written = False
         connected_at = time.time()
@@ -122,9 +141,9 @@ def keep_writing(name: str) -> None:
                     time.sleep(WRITE_INTERVAL)
         except Exception as error:
             print(name, repr(error), flush=True)
+            if name == "pool" or (not has_written and time.time() - connected_at < PROMISED_WAIT):
+                refusals[name][time.time()] = repr(error)
             if not has_written:
-                if time.time() - connected_at < PROMISED_WAIT:
-                    refusals[name][time.time()] = repr(error)
                 time.sleep(0.2)
 
 

@@ -52,6 +52,8 @@ fn now() -> f64 {
 }
 
 impl<'a> DatabaseApp<'a> {
+    pub const IMAGE: &'static str = "test-database-app";
+    /// The images of its engines.
     pub const IMAGES: &'static [&'static str] = &["postgres-17", "valkey", "mariadb"];
 
     pub fn start(platform: &'a Platform, user: &'a User<'a>) -> anyhow::Result<Self> {
@@ -60,7 +62,7 @@ impl<'a> DatabaseApp<'a> {
         web["args"] = json!(["python3", "-c", include_str!("database_app.py")]);
         // With one job on each host, some of them live through every fault.
         web["omni"] = json!(true);
-        let release = platform.release_of(&record, &Platform::app_image("test-database-app")?, web)?;
+        let release = platform.release_of(&record, &Platform::app_image(Self::IMAGE)?, web)?;
         platform.set_release(&record, &release)?;
 
         let mut app = Self { platform, user, instances: BTreeMap::new() };
@@ -157,19 +159,24 @@ impl<'a> DatabaseApp<'a> {
         self.check_writes_without(None, change)
     }
 
-    /// Replaces each peer of a provider's server, as an update does. Connections may be closed, but no new one may be refused
-    /// before it has waited for four seconds, and no worker of Celery may exit.
+    /// Replaces each peer of a provider's server, as an update does, and checks that the app is undisturbed.
     pub fn replace_peers(&self, provider: &str) -> anyhow::Result<Pauses> {
-        let since = now();
         let name = &self.instances[provider];
-        let pauses = self.check_writes_across(|| {
-            self.run(&format!("flynn -a {name} env set NOTE={since}"))?;
+        self.check_undisturbed_by(|| {
+            self.run(&format!("flynn -a {name} env set NOTE={}", now()))?;
             wait_until(UNMARK_TIMEOUT, "new connections no longer wait", || {
                 let peers = block_on(Node::of(self.platform.cluster.host(0)).discoverd().instances(name))?;
                 ensure!(peers.iter().all(|peer| !peer.meta.contains_key(SWITCH_OVER_META)), "{peers:?}");
                 Ok(())
             })
-        })?;
+        })
+    }
+
+    /// Checks the promises for a planned change. The pool's clients see no error, and no worker of Celery exits. Other connections
+    /// may be closed, but no new one may be refused before it has waited for four seconds.
+    pub fn check_undisturbed_by(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Pauses> {
+        let since = now();
+        let pauses = self.check_writes_across(change)?;
 
         for host in self.platform.cluster.hosts() {
             let disturbances = ask_job(host, &format!("/disturbances/{since}"))?;

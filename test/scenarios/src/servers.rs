@@ -167,6 +167,18 @@ impl Servers {
         self.platform.start_shop(&image, 2)
     }
 
+    /// Lets the servers run a test image, whose layers are files of this machine.
+    pub fn bring_image(&self, name: &str) -> anyhow::Result<()> {
+        for layer in Platform::app_image(name)?.mountspecs() {
+            let path = layer.url.strip_prefix("file://").context("the layer is no local file")?;
+            std::fs::copy(path, self.dist().join(&layer.id))?;
+            for host in 0..self.platform.cluster.len() {
+                self.run(host, &format!("install -D {} '{path}'", layer.id))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the stored state of the running or the last update.
     pub fn update_state(&self) -> anyhow::Result<Value> {
         let document = Node::of(self.platform.cluster.host(0)).discoverd().document::<Value>("flynn-update");

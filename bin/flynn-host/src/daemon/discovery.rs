@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use flynn_catalogue::pooler;
 use flynn_discoverd::RegistryHandle;
 use flynn_discoverd_client::{Client, Registration, SWITCH_OVER_META};
 use flynn_dns::{Directory, Instance as DnsInstance, ServiceView};
 use flynn_host::Host;
 use flynn_types::discoverd::{HOST_SERVICE, Instance, is_platform_service};
+use flynn_types::engine::InstanceName;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -16,28 +18,52 @@ use super::projects::ShortNames;
 use super::settings::Settings;
 
 /// Adapts the registry to the DNS server.
-pub(super) struct RegistryDirectory(pub(super) RegistryHandle, pub(super) ShortNames);
+pub(super) struct RegistryDirectory {
+    pub(super) registry: RegistryHandle,
+    pub(super) short_names: ShortNames,
+    pub(super) host_id: String,
+}
+
+impl RegistryDirectory {
+    /// The name of a pool stands for one pooler: this host's, or else another host's, or else the one beside the primary.
+    fn pool(&self, instance: InstanceName) -> ServiceView {
+        let registered = self.registry.instances(&pooler::service(instance));
+        let poolers = || registered.iter().map(Arc::as_ref);
+        let primary = self.registry.leader(&instance.to_string());
+
+        let chosen = pooler::newest_on(&self.host_id, poolers())
+            .or_else(|| poolers().max_by_key(|pooler| pooler.index))
+            .or(primary.as_deref());
+        ServiceView { instances: chosen.map(DnsInstance::from).into_iter().collect(), leader: None }
+    }
+}
 
 impl Directory for RegistryDirectory {
     fn service(&self, name: &str) -> Option<ServiceView> {
-        self.0.leader_type(name)?;
+        if let Some(instance) = pooler::instance_of_service(name) {
+            self.registry.leader_type(&instance.to_string())?;
+            return Some(self.pool(instance));
+        }
+
+        self.registry.leader_type(name)?;
         let instances: Arc<[DnsInstance]> =
-            self.0.instances(name).iter().map(|instance| DnsInstance::from(instance.as_ref())).collect();
-        let leader = self.0.leader(name).map(|leader| Arc::new(DnsInstance::from(leader.as_ref())));
+            self.registry.instances(name).iter().map(|instance| DnsInstance::from(instance.as_ref())).collect();
+        let leader = self.registry.leader(name).map(|leader| Arc::new(DnsInstance::from(leader.as_ref())));
         Some(ServiceView { instances, leader })
     }
 
     /// Apps cannot mark their own services, because all waiting queries of a host share one limit.
     fn is_changing_leader(&self, name: &str) -> bool {
-        is_platform_service(name) && self.0.instances(name).iter().any(|peer| peer.meta.contains_key(SWITCH_OVER_META))
+        is_platform_service(name)
+            && self.registry.instances(name).iter().any(|peer| peer.meta.contains_key(SWITCH_OVER_META))
     }
 
     fn private_name(&self, client: IpAddr, name: &str) -> Option<Vec<IpAddr>> {
-        self.1.resolve(client, name)
+        self.short_names.resolve(client, name)
     }
 
     fn is_complete(&self) -> bool {
-        self.0.has_synced()
+        self.registry.has_synced()
     }
 }
 

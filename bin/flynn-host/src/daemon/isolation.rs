@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use flynn_catalogue::pooler;
 use flynn_discoverd::{Discoverd, EventKinds, RegistryHandle, Subscription};
 use flynn_discoverd_client::{Client, Registration};
 use flynn_host::Host;
@@ -106,12 +107,19 @@ impl Enforcer {
         let followed = self.policy().unwrap_or_default();
         let engine::Directory { instances, authority, .. } = self.database_directory();
         self.save_authority(&authority);
+        let pool_services: Vec<_> =
+            instances.keys().filter_map(|name| pooler::pooled_instance(name)).map(pooler::service).collect();
         self.follow(
             followed
                 .open_services()
                 .chain([SERVICE, DATABASES, flynn_types::project::SERVICE])
-                .chain(instances.keys().map(String::as_str)),
+                .chain(instances.keys().chain(&pool_services).map(String::as_str)),
         );
+
+        // A new instance has its poolers before the directory lists it.
+        let services = self.registry.service_names();
+        self.host.set_pooled_instances(services.iter().filter_map(|name| pooler::instance_of_service(name)).collect());
+
         let lease = network.and_then(|network| network.lease().borrow().clone());
         // Until then, the rules of the previous daemon are the best that there are.
         let Some(lease) = lease.filter(|_| self.registry.has_synced()) else { return Ok(()) };
@@ -163,6 +171,10 @@ impl Enforcer {
             {
                 peers.push(server);
                 peers.extend(pool_port.map(|port| SocketAddrV4::new(*server.ip(), port)));
+            }
+            if let Some(instance) = pooler::pooled_instance(&name) {
+                let poolers = self.registry.instances(&pooler::service(instance));
+                peers.extend(poolers.iter().filter_map(|pooler| pooler.addr.parse::<SocketAddrV4>().ok()));
             }
             for app in apps {
                 all.databases.entry(app).or_default().extend(&peers);

@@ -87,7 +87,12 @@ impl NetworkStarter {
             ..DnsConfig::default()
         };
         let short_names = ShortNames::new(self.discoverd.registry(), &self.host);
-        let dns = DnsServer::start(config, Arc::new(RegistryDirectory(self.discoverd.registry(), short_names)))?;
+        let directory = RegistryDirectory {
+            registry: self.discoverd.registry(),
+            short_names,
+            host_id: self.settings.id.to_string(),
+        };
+        let dns = DnsServer::start(config, Arc::new(directory))?;
         if self.settings.listen_ip.is_some() {
             let listener = sockets::listen((gateway, DISCOVERD_PORT).into())?;
             self.discoverd.listen(tokio::net::TcpListener::from_std(listener)?);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use flynn_catalogue::{Catalogue, Grant, Right};
+use flynn_catalogue::{Catalogue, Grant, Right, pooler};
 use flynn_types::engine::InstanceName;
 use flynn_types::host::{Job, JobIdentity, metadata};
 
@@ -91,6 +91,9 @@ impl From<JobIdentity> for Caller {
         if let Some(name) = InstanceName::parse(&job.app_name) {
             return Self::Component(Grant::of_instance(name));
         }
+        if let Some(name) = pooler::instance_of_job(&job) {
+            return Self::Component(Grant::of_pooler(name));
+        }
         match Catalogue::own().component(&job.app_name) {
             Some(component) => Self::Component(component.grant(&job.process_type)),
             None => Self::SystemApp,
@@ -122,6 +125,27 @@ mod tests {
             job.metadata.extend(access.map(|access| ("flynn-cluster-access".to_owned(), access.to_owned())));
 
             assert_eq!(Allow::Hosts.admits(&Caller::of_job(&job)), is_admitted, "{access:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_poolers_of_an_instance_can_join_its_pool() {
+        let service = "flynn-postgres-17-pool";
+        assert!(Catalogue::own().reserves_service(service));
+
+        for (app, process_type, is_system, can_join) in [
+            ("flynn-databases", "flynn-postgres-17", "true", true),
+            ("flynn-databases", "flynn-postgres-17-0a1b2c3d", "true", false),
+            ("flynn-databases", "flynn-postgres-17", "false", false),
+            ("gitreceive", "flynn-postgres-17", "true", false),
+        ] {
+            let mut job = Job::default();
+            let meta = [(metadata::SYSTEM_APP, is_system), (metadata::APP_NAME, app), (metadata::TYPE, process_type)];
+            job.metadata.extend(meta.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
+            let is_owner = matches!(Caller::of_job(&job), Caller::Component(grant) if grant.owns_service(service));
+
+            assert_eq!(is_owner, can_join, "{meta:?}");
         }
     }
 

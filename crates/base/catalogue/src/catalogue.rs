@@ -106,7 +106,9 @@ impl Catalogue {
     /// Whether apps may only look this service up, and neither join nor change it.
     pub fn reserves_service(&self, service: &str) -> bool {
         let mut processes = self.components.iter().flat_map(|component| component.declaration.processes.values());
-        is_platform_service(service) || processes.any(|process| process.spec.service == service)
+        is_platform_service(service)
+            || crate::pooler::instance_of_service(service).is_some()
+            || processes.any(|process| process.spec.service == service)
     }
 
     /// Whether clients send the cluster's key to this service.

@@ -33,10 +33,15 @@ impl Component {
 }
 
 impl Grant {
-    /// A peer can change its own service and nothing else, because it runs the queries of apps.
+    /// A peer can change the services of its instance and nothing else, because it runs the queries of apps.
     pub fn of_instance(name: InstanceName) -> Self {
         let rights: &[Right] = if name.dedicated.is_some() { &[] } else { &[Right::UseHostMemory] };
         Self { service: None, instance: Some(name), rights }
+    }
+
+    /// A pooler has the password of the instance's peers, so keeping it from their service would protect nothing.
+    pub fn of_pooler(name: InstanceName) -> Self {
+        Self { instance: Some(name), ..Self::NONE }
     }
 }
 

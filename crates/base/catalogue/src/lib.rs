@@ -12,6 +12,7 @@ mod catalogue;
 mod component;
 mod declaration;
 mod instance;
+pub mod pooler;
 mod rights;
 
 pub use catalogue::{Catalogue, CatalogueError, STANDARD};

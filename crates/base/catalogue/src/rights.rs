@@ -47,7 +47,7 @@ pub enum Right {
 pub struct Grant {
     /// The one service of the platform that the job may change in discovery.
     pub service: Option<&'static str>,
-    /// Takes the place of `service` for the peer of a database instance.
+    /// Takes the place of `service` for the peers and the poolers of a database instance.
     pub instance: Option<InstanceName>,
     pub rights: &'static [Right],
 }
@@ -68,8 +68,9 @@ impl Grant {
     }
 
     pub fn owns_service(self, service: &str) -> bool {
+        let instance = InstanceName::parse(service).or_else(|| crate::pooler::instance_of_service(service));
         self.service == Some(service)
-            || (self.instance.is_some() && self.instance == InstanceName::parse(service))
+            || (instance.is_some() && self.instance == instance)
             || (self.has(Right::ActAsRouter) && service == ROUTER_HTTP_SERVICE)
     }
 

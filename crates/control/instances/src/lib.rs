@@ -3,14 +3,15 @@
 //! # The life of a database instance
 //!
 //! `crates/base/types/src/engine.rs` has the table of engines. An *instance* is a system app whose name says its engine and version,
-//! and a resource is a *tenant* in it. The app `flynn-databases` has no jobs; its release names the images of the engines.
+//! and a resource is a *tenant* in it. The release of the app `flynn-databases` names the images of the engines.
 //!
 //! [`provision()`] starts an instance for its first resource, by the same rules as for any other app. The controller then creates,
 //! dumps and loads tenants through the primary's API, which is the same for every engine (`crates/data/sirenia/src/tenants.rs`).
 //! Every load goes through [`load`], which checks for room and verifies the rows.
 //!
 //! One background task publishes a directory in discoverd. Hosts build their firewalls from it, and find the instances by it while
-//! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup.
+//! the controller is down. Another task removes abandoned tenants, and loads the dumps of a restored backup. A third one starts
+//! the connection poolers on the hosts, as jobs of `flynn-databases`.
 //!
 //! A rotation gives a tenant a new password while its apps run; the module `rotation` has the steps.
 //!
@@ -30,6 +31,7 @@ mod give_up;
 pub mod load;
 mod logins;
 mod order;
+mod poolers;
 mod provision;
 mod readable;
 mod room;

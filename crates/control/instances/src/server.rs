@@ -1,9 +1,10 @@
 //! Starts, finds and deletes the servers of an instance. Each step looks first, so it can be repeated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_background::Lock;
-use flynn_catalogue::{Component, Variable};
+use flynn_catalogue::{Component, Variable, pooler};
 use flynn_certificate::{Authority, CertificateError};
 use flynn_core::{ApiState, hosts};
 use flynn_sirenia_client::Client as PeerClient;
@@ -145,10 +146,7 @@ async fn first_release(
             release.env.entry(name).or_insert(value);
         }
 
-        let failed = |err: CertificateError| ApiError::internal(err.to_string());
-        let authority = store::instance::authority(sql, &Authority::generate().map_err(failed)?).await?;
-        let issued = authority.issue(&name.host()).map_err(failed)?;
-        release.env.extend([("TLS_CERTIFICATE".to_owned(), issued.cert), ("TLS_KEY".to_owned(), issued.key)]);
+        release.env.extend(certificate_variables(sql, &name.host()).await?);
     }
 
     for (kind, mut process) in declaration.processes {
@@ -163,6 +161,14 @@ async fn first_release(
         release.processes.insert(kind, process.spec);
     }
     Ok(release)
+}
+
+/// Issues a certificate for a server or a pooler, and returns it as the variables of its job.
+pub(crate) async fn certificate_variables(sql: &mut PgConnection, host: &str) -> Result<BTreeMap<String, String>> {
+    let failed = |err: CertificateError| ApiError::internal(err.to_string());
+    let authority = store::instance::authority(sql, &Authority::generate().map_err(failed)?).await?;
+    let issued = authority.issue(host).map_err(failed)?;
+    Ok([("TLS_CERTIFICATE".to_owned(), issued.cert), ("TLS_KEY".to_owned(), issued.key)].into())
 }
 
 async fn start_jobs(api: &ApiState, component: &Component, app: &App, release: Release) -> Result<()> {
@@ -254,9 +260,16 @@ pub(crate) async fn delete(api: &ApiState, name: InstanceName) -> Result<()> {
     forget_state(api, name).await
 }
 
-/// Deletes the instance's state in discovery, so that its next peers create a new database.
+/// Deletes the instance's state in discovery, so that its next peers create a new database. Its poolers exit.
 pub(crate) async fn forget_state(api: &ApiState, name: InstanceName) -> Result<()> {
-    match discoverd(api)?.remove_service(&name.to_string()).await {
+    if name.engine.pool_port.is_some() {
+        remove_service(api, &pooler::service(name)).await?;
+    }
+    remove_service(api, &name.to_string()).await
+}
+
+pub(crate) async fn remove_service(api: &ApiState, service: &str) -> Result<()> {
+    match discoverd(api)?.remove_service(service).await {
         Err(err) if !err.is_not_found() => Err(ApiError::unavailable(err.to_string()).into()),
         _ => Ok(()),
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use flynn_core::ApiState;
 use flynn_database::saved_dumps;
 use flynn_destination::streams::{self, Chunks};
-use flynn_sirenia_client::TenantClient;
+use flynn_sirenia_client::{Client as PeerClient, TenantClient};
 use flynn_store as store;
 use flynn_store::{Result, invalid};
 use flynn_types::controller::Resource;
@@ -23,7 +23,7 @@ use sqlx::PgConnection;
 use crate::cluster::{random_name, request_error};
 use crate::load::{self, Disks as _, LoadError, Target};
 use crate::room::InstanceDisks;
-use crate::{readable, server};
+use crate::{poolers, readable, server};
 
 /// Stops or starts a dedicated instance. In a shared server, the tenant gets a password that nobody knows, or its own again.
 pub async fn set_usable(api: &ApiState, resource: &Resource, is_usable: bool) -> Result<()> {
@@ -132,7 +132,7 @@ pub async fn create_as(
     store::instance::remove_after(&mut *api.sql().await?, &id, LEASE_SECONDS).await?;
 
     let creating = async {
-        let tenant = server::ensure(api, id.instance, options, &password).await?.tenant(&id.user, &id.database);
+        let tenant = start_instance(api, id.instance, options, &password).await?.tenant(&id.user, &id.database);
         tenant.ensure(&password).await.map_err(request_error)?;
 
         // A controller that was paused may have created the tenant after its removal.
@@ -268,7 +268,7 @@ pub async fn restore(
     let engine = id.instance.engine;
     let password =
         resource.env.get(engine.password_variable).ok_or_else(|| invalid("", "the resource has no password"))?;
-    let tenant = server::ensure(api, id.instance, options, password).await?.tenant(&id.user, &id.database);
+    let tenant = start_instance(api, id.instance, options, password).await?.tenant(&id.user, &id.database);
 
     // A refusal must come before the present data is removed.
     InstanceDisks { api, instance: id.instance }.check_room().await?;
@@ -296,4 +296,18 @@ pub async fn start_server(api: &ApiState, resource: &Resource) -> Result<()> {
 
     let password = resource.env.get(instance.engine.password_variable).map_or("", String::as_str);
     server::ensure(api, instance, &options, password).await.map(drop)
+}
+
+/// Starts the servers and the poolers of an instance unless they run, and returns the primary.
+async fn start_instance(
+    api: &ApiState,
+    name: InstanceName,
+    options: &ResourceOptions,
+    password: &str,
+) -> Result<PeerClient> {
+    let primary = server::ensure(api, name, options, password).await?;
+    if !options.is_scratch {
+        Box::pin(poolers::start_first(api, name)).await;
+    }
+    Ok(primary)
 }

@@ -16,7 +16,7 @@ use tracing::info;
 
 use crate::cluster::{self, discoverd, request_error};
 use crate::logins::Database;
-use crate::{server, tenant};
+use crate::{poolers, server, tenant};
 
 /// Finds the work that another controller has left.
 const PASS_INTERVAL: Duration = Duration::from_secs(30);
@@ -30,7 +30,8 @@ pub fn tasks(api: &ApiState) -> Vec<Task> {
         Task::new("database-directory", PASS_INTERVAL, api.clone(), publish),
         Task::new("database-upkeep", PASS_INTERVAL, api.clone(), finish_work).recovered_after(RECOVERY_PERIOD),
     ];
-    tasks.map(|task| task.retry_after(RETRY_DELAY).woken_by(&api.wakeups.instances)).into()
+    let tasks = tasks.map(|task| task.retry_after(RETRY_DELAY).woken_by(&api.wakeups.instances));
+    tasks.into_iter().chain([poolers::task(api)]).collect()
 }
 
 async fn publish(api: ApiState) -> Result<Outcome> {

@@ -2,6 +2,7 @@
 //!
 //! [`Postgres`] is the database that [`flynn_sirenia::Peer`] drives: one server on one volume, which is a primary, a
 //! standby or stopped. [`run`] runs a peer with its HTTP API; [`provider`] provisions databases for apps.
+//! [`LocalPooler`] keeps the connections of a host's apps open while the primary changes.
 //!
 //! **Invariant:** a primary with a sync never acknowledges a commit before the sync has it on disk, not even at
 //! startup.
@@ -61,6 +62,7 @@ pub use error::PostgresError;
 pub use log_archive::replay_script;
 pub use lsn::{InvalidLsn, Lsn, WalPosition};
 pub use peer::{PeerConfig, RunError, rules, run};
+pub use pooler::local::{LocalPooler, PoolerError};
 pub use programs::{ProgramError, Programs};
 pub use quota::{InvalidQuota, Quotas};
 pub use server::ServerError;

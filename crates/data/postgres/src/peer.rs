@@ -1,23 +1,24 @@
 //! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_catalogue::pooler;
 use flynn_identity::Rule;
 use flynn_sirenia::{
     Appliance, ApplianceError, Handle, LocalServer, Membership, VolumeFiles, api, log_archive, tenants,
 };
-use flynn_types::engine::{Engine, InstanceName};
+use flynn_types::engine::Engine;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Postgres, Settings};
 use crate::error::PostgresError;
 use crate::lsn::WalPosition;
+use crate::pooler::central::{self, Pool};
 use crate::quota::{self, Enforcer, Quotas};
 use crate::tenants::PostgresTenants;
-use crate::{pooler, tunables, upgrade};
+use crate::{tunables, upgrade};
 
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,7 +37,7 @@ pub type RunError = flynn_sirenia::RunError<PostgresError>;
 ///
 /// # Errors
 /// Fails on problems that need a repair or a restart of the process.
-pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), RunError> {
+pub async fn run(mut config: PeerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), RunError> {
     std::fs::create_dir_all(&config.settings.volume).map_err(ApplianceError::from)?;
     let files = VolumeFiles::open(&config.settings.volume).await?;
     let key = Engine::POSTGRES.id_key();
@@ -46,9 +47,11 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         database.check_free_space().map_err(RunError::Database)?; // before other peers depend on this one
     }
 
-    let pool_port = InstanceName::parse(&config.membership.service).and_then(|name| name.engine.pool_port);
-    let own_address = config.membership.instance.addr.parse::<SocketAddr>().ok();
-    let pool_address = own_address.zip(pool_port).map(|(own, port)| SocketAddr::new(own.ip(), port));
+    let pool = Pool::of(&config.membership);
+    if pool.is_some() {
+        config.membership.instance.meta.insert(pooler::SUPPORTED.to_owned(), "true".to_owned());
+    }
+
     let mut default_tunables = tunables::defaults();
     default_tunables.data.extend(tunables::cache_sizes(database.settings.dedicated_memory));
 
@@ -60,7 +63,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     let reserve_bytes = config.quotas.disk_reserve_bytes;
     let enforcer = Arc::new(Enforcer::new(database.clone(), handle.clone(), discovery, config.quotas));
     let routes = quota::api::endpoints().into_routes(enforcer.clone(), appliance.identities());
-    let manager = Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone(), pool_address });
+    let manager =
+        Arc::new(PostgresTenants { database: database.clone(), enforcer: enforcer.clone(), pool: pool.clone() });
     let routes = routes.merge(tenants::endpoints().into_routes(manager, appliance.identities()));
     let routes = routes.merge(log_archive::endpoints().into_routes(database.clone(), appliance.identities()));
     let routes = routes.merge(upgrade::endpoints().into_routes(database.clone(), appliance.identities()));
@@ -72,7 +76,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             never = database.end_long_holds() => match never {},
             never = enforcer.run() => match never {},
             never = database.maintain_archive_slot(reserve_bytes) => match never {},
-            never = pooler::run(&database, &handle, pool_address) => match never {},
+            never = central::run(&database, &handle, pool.as_ref()) => match never {},
         }
     };
     appliance.serve(listener, routes, shutdown, database.wait_until_crashed(), monitor).await

@@ -1,6 +1,5 @@
 //! Creates, removes, dumps and loads the databases of apps.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,10 +16,11 @@ use tokio::process::Command;
 
 use crate::database::Postgres;
 use crate::error::PostgresError;
+use crate::pooler::central::Pool;
 use crate::programs::Programs;
 use crate::quota::{DEFAULT_APP_CONNECTIONS, Enforcer};
 use crate::sql::{Sql, SqlError};
-use crate::{dump_header, logins, pooler};
+use crate::{dump_header, logins};
 
 const LOAD: &str = include_str!("load.sh");
 
@@ -31,7 +31,7 @@ const WITHOUT_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_sett
 pub(crate) struct PostgresTenants {
     pub(crate) database: Arc<Postgres>,
     pub(crate) enforcer: Arc<Enforcer>,
-    pub(crate) pool_address: Option<SocketAddr>,
+    pub(crate) pool: Option<Pool>,
 }
 
 pub(crate) fn unavailable(err: impl Into<PostgresError>) -> ApiError {
@@ -53,8 +53,8 @@ impl PostgresTenants {
 
     /// A client of the pooler would otherwise go on with the next connection to the server.
     async fn disconnect(&self, sql: &mut Sql, role: &str) -> Result<(), ApiError> {
-        if let Some(address) = self.pool_address {
-            let disconnected = pooler::disconnect(&self.database, address, role).await;
+        if let Some(pool) = &self.pool {
+            let disconnected = pool.disconnect(role, &self.database.settings.password.current).await;
             disconnected.map_err(|err| ApiError::unavailable(format!("cannot close the pooled connections: {err}")))?;
         }
         let terminate = format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{role}'");

@@ -79,7 +79,7 @@ pub use machine::next;
 pub use position::{GenerationOffset, Position};
 pub use service::{Service, ServiceViews};
 pub use state::{LocalPeer, State, Volume};
-pub use switch_over::follow_switch_overs;
+pub use switch_over::{follow_switch_overs, is_leaving};
 pub use volume::{VolumeError, VolumeFiles};
 
 /// How long writes may wait for a new sync. This is longer than a failover. After that, an error tells an app more than silence.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::Utc;
+use flynn_catalogue::pooler;
 use flynn_discoverd_client::{Client, DiscoverdError, Registration, SWITCH_OVER_META, Watch};
 use flynn_types::discoverd::{EventKind, Instance, LeaderType, ServiceConfig, ServiceMeta};
 use flynn_types::sirenia::{ClusterState, PeerInfo, Role};
@@ -53,6 +54,11 @@ impl Service {
         if let Some(registration) = &*self.registration.lock().await {
             registration.update(instance);
         }
+    }
+
+    /// Watches the poolers on the hosts, if this database has any.
+    pub(crate) fn watch_poolers(&self) -> Option<Watch> {
+        pooler::pooled_instance(&self.name).map(|instance| self.client.watch(&pooler::service(instance)))
     }
 
     /// Follows the marks by the ids of their instances, as of the last view.

@@ -3,12 +3,17 @@
 //! The hosts' DNS holds back the leader's address while any peer has a mark in its registration. The primary sets its mark before it
 //! stops. The sync responds with its own, which outlasts the primary's registration, and removes it once it takes writes.
 //!
+//! The poolers on the hosts respond too, once their transactions have ended. They hold back further ones for the next primary.
+//!
 //! **Invariant:** the state machine never sees a mark, so a lost or late one delays or refuses connections, and changes no role.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_catalogue::pooler;
+use flynn_discoverd_client::{SWITCH_OVER_META, Watch};
+use flynn_types::discoverd::{EventKind, Instance};
 use flynn_types::sirenia::Role;
 use tokio::time::timeout;
 use tracing::info;
@@ -17,6 +22,8 @@ use crate::{Handle, PeerSnapshot, Service};
 
 /// The sync needs one write to discovery for its response, but a sync of an earlier release never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest transaction that a pool completes before the primary stops. All other clients of the pool wait meanwhile.
+const POOL_PAUSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lets the mark reach the other hosts, and lets clients that have just got the old address finish their login.
 const SETTLE_DELAY: Duration = Duration::from_millis(50);
 /// A switch-over that takes longer is a failure, and clients should get their errors without a delay.
@@ -26,9 +33,20 @@ const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 const LEAVING: &str = "leaving";
 const TAKING_OVER: &str = "taking-over";
 
-/// Makes new connections wait, if this peer is a primary that another peer can succeed. The caller stops the peer next.
+/// Whether this peer is a primary that has announced its stop.
+pub fn is_leaving(peer: &Instance) -> bool {
+    peer.meta.get(SWITCH_OVER_META).is_some_and(|mark| mark == LEAVING)
+}
+
+/// Makes clients wait, if this peer is a primary that has a successor or poolers. The caller stops the peer next.
 pub(crate) async fn announce(service: &Arc<Service>, peer: &Handle) {
-    let Some(successor) = peer.snapshot().successor().map(|sync| sync.id.clone()) else { return };
+    let snapshot = peer.snapshot();
+    let successor = snapshot.successor();
+    let is_primary = snapshot.config.as_ref().is_some_and(|config| config.role == Role::Primary);
+    let poolers = service.watch_poolers().filter(|_| is_primary);
+    if successor.is_none() && poolers.is_none() {
+        return;
+    }
     service.mark_switch_over(Some(LEAVING)).await;
 
     // The mark normally ends with the registration, but a server may fail to stop.
@@ -38,11 +56,31 @@ pub(crate) async fn announce(service: &Arc<Service>, peer: &Handle) {
         expiring.mark_switch_over(None).await;
     });
 
+    tokio::join!(wait_for_successor(service, successor), wait_until_paused(poolers));
+}
+
+async fn wait_for_successor(service: &Service, successor: Option<&Instance>) {
+    let Some(successor) = successor else { return };
+
     let mut marked = service.marked_instances();
-    if timeout(RESPONSE_TIMEOUT, marked.wait_for(|marks| marks.contains_key(&successor))).await.is_err() {
+    if timeout(RESPONSE_TIMEOUT, marked.wait_for(|marks| marks.contains_key(&successor.id))).await.is_err() {
         info!("the sync has not confirmed the switch-over: new connections may be refused until it leads");
     }
     tokio::time::sleep(SETTLE_DELAY).await;
+}
+
+async fn wait_until_paused(poolers: Option<Watch>) {
+    let Some(mut poolers) = poolers else { return };
+
+    let all_paused = async {
+        while poolers.next().await.kind != EventKind::Current {}
+        while !poolers.view().instances.values().all(|instance| instance.meta.contains_key(pooler::PAUSED)) {
+            poolers.next().await;
+        }
+    };
+    if timeout(POOL_PAUSE_TIMEOUT, all_paused).await.is_err() {
+        info!("not all poolers have paused in time: their open transactions will fail");
+    }
 }
 
 /// Continues each switch-over that the primary announces while this peer is the sync.
@@ -52,7 +90,9 @@ pub async fn follow_switch_overs(service: &Service, peer: &Handle) -> Infallible
 
     while marked.changed().await.is_ok() {
         let own = peer.snapshot().peer;
-        let primary = own.state.and_then(|cluster| cluster.primary).filter(|_| own.role == Role::Sync);
+        // A primary without a successor announces its stop only for its poolers.
+        let cluster = own.state.filter(|cluster| cluster.freeze.is_none() && !cluster.asyncs.is_empty());
+        let primary = cluster.and_then(|cluster| cluster.primary).filter(|_| own.role == Role::Sync);
         let Some(primary) = primary else { continue };
         if marked.borrow().get(&primary.id).is_none_or(|mark| mark != LEAVING) {
             continue;

@@ -11,9 +11,11 @@ use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
 use chrono::{DateTime, Utc};
+use flynn_catalogue::pooler;
 use flynn_container::{Runtime, UserNamespace};
 use flynn_identity::{Caller, Grant, Identities, is_local_address};
 use flynn_logmux::LogMux;
+use flynn_types::engine::InstanceName;
 use flynn_types::host::{ActiveJob, Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
 use flynn_types::id::{HostId, JobId};
 use flynn_volume::{LayerSource, VolumeManager};
@@ -114,6 +116,7 @@ impl Host {
             logs: components.logs,
             network: components.network,
             discoverd_url: components.discoverd,
+            pooled_instances: Mutex::default(),
             config: config.clone(),
             start_queue: StartQueue::new(config.max_job_concurrency),
             tasks: TaskTracker::new(),
@@ -288,6 +291,11 @@ impl Host {
         self.change_settings(|settings| (settings.draining, settings.drain_reason) = (false, String::new())).await
     }
 
+    /// Lets the jobs that start from now on use this host's poolers for these database instances.
+    pub fn set_pooled_instances(&self, instances: Vec<InstanceName>) {
+        *self.runner.pooled_instances.lock() = instances;
+    }
+
     pub fn set_replacer(&self, replacer: Arc<dyn Replacer>) {
         let _ = self.replacer.set(replacer); // set once, at start
     }
@@ -343,16 +351,19 @@ impl Host {
         /// systemd kills the daemon after three minutes, which is less than a receiver may ask for its pushes.
         const SHUTDOWN_STOP_TIMEOUT: Duration = Duration::from_secs(100);
 
-        let ids = self.runner.registry.list(true).into_keys();
-        let stops = ids.map(|id| {
-            let runner = Arc::clone(&self.runner);
-            async move {
-                if tokio::time::timeout(SHUTDOWN_STOP_TIMEOUT, runner.stop(&id)).await.is_err() {
-                    let _ = runner.signal(&id, rustix::process::Signal::KILL.as_raw()).await; // ended meanwhile
+        // Apps may need their pooled connections to finish their work.
+        let jobs = self.runner.registry.list(true);
+        let (poolers, others): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|(_, active)| pooler::instance_of_job(&active.job.identity()).is_some());
+        for group in [others, poolers] {
+            let stops = group.into_iter().map(|(id, _)| async move {
+                if tokio::time::timeout(SHUTDOWN_STOP_TIMEOUT, self.runner.stop(&id)).await.is_err() {
+                    let _ = self.runner.signal(&id, rustix::process::Signal::KILL.as_raw()).await; // ended meanwhile
                 }
-            }
-        });
-        futures_util::future::join_all(stops).await;
+            });
+            futures_util::future::join_all(stops).await;
+        }
+
         let mut events = self.runner.registry.subscribe();
         let ended = async {
             while self.runner.registry.active_count() > 0 {

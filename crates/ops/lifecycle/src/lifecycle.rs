@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flynn_catalogue::pooler;
 use flynn_cluster_client::{Cluster, ClusterError};
 use flynn_discoverd_client::{DiscoverdError, Document};
 use flynn_host_client::Client as HostClient;
@@ -77,7 +78,8 @@ impl Lifecycle {
     async fn drain_obstacle(&self, id: &str) -> Result<Option<String>, LifecycleError> {
         let mut view = self.observe().await?;
         let host = view.hosts.get_mut(id).ok_or_else(|| LifecycleError::Other(format!("{id} does not respond")))?;
-        host.jobs = self.host(id).await?.jobs(true).await?.values().map(job).collect();
+        host.jobs =
+            self.host(id).await?.jobs(true).await?.values().filter(|active| !is_pooler(active)).map(job).collect();
         Ok(plan::drain_obstacle(&view, id))
     }
 
@@ -261,7 +263,7 @@ impl Lifecycle {
             takes_jobs: !status.draining && !host.is_closed() && status.network.is_some(),
             tags: status.tags,
             memory_bytes: client.stats().await?.memory_total_bytes.try_into().unwrap_or(i64::MAX),
-            jobs: jobs.values().map(job).collect(),
+            jobs: jobs.values().filter(|active| !is_pooler(active)).map(job).collect(),
             volumes,
         })
     }
@@ -270,6 +272,11 @@ impl Lifecycle {
 /// Whether the host drains, or takes part in the move of a volume.
 fn is_busy(host: &flynn_cluster_client::Host) -> bool {
     host.is_draining() || host.tags().any(|(key, _)| key.starts_with(roster::MOVING_TAG_PREFIX))
+}
+
+/// A pooler has no data, and stays on a drained host for the jobs that will return.
+fn is_pooler(active: &ActiveJob) -> bool {
+    pooler::instance_of_job(&active.job.identity()).is_some()
 }
 
 pub(crate) fn job(active: &ActiveJob) -> Job {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::Method;
+use flynn_catalogue::pooler;
 use flynn_core::auth::{Authorized, Caller, Permission};
 use flynn_core::{ApiState, audit, hosts, network};
 use flynn_endpoints::Endpoints;
@@ -271,7 +272,9 @@ impl Addresses {
     async fn of_services(api: &ApiState, policy: &NetworkPolicy) -> Result<Self> {
         let mut cluster = Self::default();
         let databases = store::instance::directory(&mut *api.sql().await?).await?;
-        for service in policy.open_services().chain(databases.instances.keys().map(String::as_str)) {
+        let pools: Vec<_> =
+            databases.instances.keys().filter_map(|name| pooler::pooled_instance(name)).map(pooler::service).collect();
+        for service in policy.open_services().chain(databases.instances.keys().chain(&pools).map(String::as_str)) {
             let instances = network::discoverd(api)?.instances(service).await.unwrap_or_default();
             cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
         }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use flynn_catalogue::pooler;
 use flynn_identity::{Caller, Right};
 use flynn_job_options::JobOptions;
+use flynn_types::engine::InstanceName;
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
 use flynn_types::resource::ResourceType;
@@ -34,6 +36,8 @@ pub(crate) struct HostEnvironment {
     pub(crate) listen_ip: String,
     /// Empty while discovery is not configured.
     pub(crate) discoverd_url: String,
+    /// The database instances that have a pooler on each host.
+    pub(crate) pooled_instances: Vec<InstanceName>,
 }
 
 /// Default limit of a job's processes and threads. Some kernels have only 32,768 PIDs, so one job could otherwise
@@ -113,7 +117,22 @@ pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostEnvir
     env.extend(config.env.iter().map(|(key, value)| (key.clone(), value.clone())));
     env.insert("HOSTNAME".into(), id.hostname().to_owned());
     env.insert("container".into(), String::new());
+    use_local_poolers(&mut env, &host.pooled_instances);
     env
+}
+
+/// Points the URLs of connection pools to this host's poolers.
+///
+/// Stored releases and resources keep the primary's address, which works in every version, and by which the controller
+/// recognises the copies of a resource's variables.
+fn use_local_poolers(env: &mut BTreeMap<String, String>, instances: &[InstanceName]) {
+    for instance in instances {
+        let Some(port) = instance.engine.pool_port else { continue };
+        let central = format!("{}:{port}/", instance.host());
+        for value in env.values_mut().filter(|value| value.contains(&central)) {
+            *value = value.replace(&central, &format!("{}:{port}/", pooler::host_name(*instance)));
+        }
+    }
 }
 
 /// `max_fd` and `max_procs` as resource limits, where both request and limit are given.
@@ -224,6 +243,7 @@ mod tests {
             external_ip: "10.0.0.1".into(),
             listen_ip: String::new(),
             discoverd_url: "http://x".into(),
+            pooled_instances: Vec::new(),
         };
         let env = environment(&"host1-abc".parse().unwrap(), &config, &host);
         for (key, value) in [
@@ -238,6 +258,23 @@ mod tests {
             ("LANG", "C.UTF-8"),
         ] {
             assert_eq!(env[key], value, "{key}");
+        }
+    }
+
+    #[test]
+    fn every_url_of_a_pool_leads_to_the_hosts_pooler_once_the_instance_has_poolers() {
+        let instances = [InstanceName::parse("flynn-postgres-17").unwrap()];
+        for (stored, in_job) in [
+            ("leader.flynn-postgres-17.discoverd:6432", "flynn-postgres-17-pool.discoverd:6432"),
+            ("leader.flynn-postgres-17.discoverd:5432", "leader.flynn-postgres-17.discoverd:5432"),
+            ("leader.flynn-postgres-17-0a1b2c3d.discoverd:6432", "leader.flynn-postgres-17-0a1b2c3d.discoverd:6432"),
+        ] {
+            let url = |address| format!("postgresql+psycopg://user:password@{address}/shop?sslmode=require");
+            let mut env = BTreeMap::from([("OWN_URL".to_owned(), url(stored))]);
+
+            use_local_poolers(&mut env, &instances);
+
+            assert_eq!(env["OWN_URL"], url(in_job));
         }
     }
 

@@ -12,6 +12,7 @@ use chrono::{DateTime, Utc};
 use flynn_container::{Container, Runtime};
 use flynn_logmux::{JobLog, LogMux};
 use flynn_network::Network;
+use flynn_types::engine::InstanceName;
 use flynn_types::error::with_causes;
 use flynn_types::host::{ActiveJob, JobStatus};
 use flynn_types::id::JobId;
@@ -99,6 +100,7 @@ pub(crate) struct Runner {
     pub(crate) network: NetworkSlot,
     /// URL of discoverd for containers, once it is up.
     pub(crate) discoverd_url: watch::Receiver<Option<String>>,
+    pub(crate) pooled_instances: Mutex<Vec<InstanceName>>,
     pub(crate) config: HostConfig,
     pub(crate) start_queue: StartQueue,
     pub(crate) tasks: TaskTracker,
@@ -391,6 +393,7 @@ impl Runner {
             external_ip: self.config.external_ip.to_string(),
             listen_ip: self.config.listen_ip.clone(),
             discoverd_url: self.discoverd_url.borrow().clone().unwrap_or_default(),
+            pooled_instances: self.pooled_instances.lock().clone(),
         }
     }
 }

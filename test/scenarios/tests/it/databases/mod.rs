@@ -3,8 +3,10 @@
 mod everyday;
 mod faults;
 mod first_steps;
+mod maintenance;
 mod mongodb;
 mod moves;
+mod pool;
 mod upgrades;
 
 use std::path::Path;
