@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Runs one server of a chain of three, as an administrator would set it up. $1 is the provider, $2 the place in the chain from 1,
-# and $3 the address of the server before it. User, password and database are all "bench".
+# $3 the address of the server before it, and $4 PostgreSQL's shared_buffers. User, password and database are all "bench".
 set -e
-place=$2 upstream=$3
+place=$2 upstream=$3 buffers=$4
 chmod 777 /data
 cd /data
 
@@ -15,7 +15,7 @@ run_postgres() {
   else
     tool pg_basebackup -R -c fast -h "$upstream" -U bench -D db
   fi
-  tool postgres -D db -k '' -h 0.0.0.0 -c 'synchronous_standby_names=*'
+  tool postgres -D db -k '' -h 0.0.0.0 -c 'synchronous_standby_names=*' -c "shared_buffers=$buffers"
 }
 
 run_redis() {

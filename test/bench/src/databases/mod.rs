@@ -52,7 +52,7 @@ fn add_resource(platform: &Platform, engine: &Engine) -> anyhow::Result<(Resourc
 fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let user = User::at(platform)?;
     let app = DatabaseApp::start(platform, &user)?;
-    for (fault, what, goal) in [(Fault::Drain, "drain", 1.0), (Fault::PowerCut, "loss", 5.0)] {
+    for (fault, what, goal) in [(Fault::Drain, "drain", 0.5), (Fault::PowerCut, "loss", 5.0)] {
         for provider in PROVIDERS {
             let (mut pauses, mut task_pauses) = (Series::default(), Series::default());
             for _ in 0..rounds {

@@ -13,6 +13,9 @@ use crate::table::{Series, Table};
 
 const SYSBENCH: &str = "sysbench oltp_read_write --mysql-host=$1 --mysql-user=$2 --mysql-password=$3 --mysql-db=$4";
 const PGBENCH: &str = "PGSSLMODE=disable PGPASSWORD=$3 PGDATABASE=$4 pgbench -h $1 -U $2";
+/// Shorter runs cannot resolve a difference of a few percent.
+const RUN_SECONDS: u32 = 30;
+const MAX_ROUNDS: usize = 5;
 
 /// A primary. Its client runs on the same host.
 struct Target<'a> {
@@ -30,13 +33,17 @@ impl Target<'_> {
 /// Returns the tool's name, the line that prepares its data, and the line that prints its rate.
 fn tool(provider: &str) -> (&'static str, String, String) {
     match provider {
-        "postgres" => {
-            ("pgbench", format!("{PGBENCH} -i -s 4"), format!("{PGBENCH} -c 4 -T 4 | awk '/^tps/ {{print $3}}'"))
-        }
+        "postgres" => (
+            "pgbench",
+            format!("{PGBENCH} -i -s 4"),
+            format!("{PGBENCH} -c 4 -T {RUN_SECONDS} | awk '/^tps/ {{print $3}}'"),
+        ),
         "mysql" => (
             "sysbench",
             format!("{SYSBENCH} prepare"),
-            format!("{SYSBENCH} --threads=4 --time=4 run | awk '/transactions:/ {{print $2 / 4}}'"),
+            format!(
+                "{SYSBENCH} --threads=4 --time={RUN_SECONDS} run | awk '/transactions:/ {{print $2 / {RUN_SECONDS}}}'"
+            ),
         ),
         _ => (
             "redis-benchmark",
@@ -66,15 +73,19 @@ pub(super) fn compare(
     ];
     let ours = Target { host: platform.cluster.host(platform.host_of(primary)), login };
 
-    let (first_job, theirs) = start_by_hand(platform, engine, primary, "1", "")?;
-    let (second_job, standby) = start_by_hand(platform, engine, sync, "2", &theirs.login[0])?;
-    let (third_job, _) = start_by_hand(platform, engine, last, "3", &standby.login[0])?;
+    let buffers = match engine.provider {
+        "postgres" => ours.run("PGPASSWORD=$3 psql -h $1 -U $2 -d $4 -Atc 'SHOW shared_buffers'")?,
+        _ => String::new(),
+    };
+    let (first_job, theirs) = start_by_hand(platform, engine, primary, "1", "", buffers.trim())?;
+    let (second_job, standby) = start_by_hand(platform, engine, sync, "2", &theirs.login[0], buffers.trim())?;
+    let (third_job, _) = start_by_hand(platform, engine, last, "3", &standby.login[0], buffers.trim())?;
 
     let (tool, prepare, measure) = tool(engine.provider);
     ours.run(&prepare)?;
     theirs.run(&prepare)?;
     let mut sides = [(&ours, Series::default()), (&theirs, Series::default())];
-    for round in 0..rounds {
+    for round in 0..rounds.min(MAX_ROUNDS) {
         for side in [round % 2, 1 - round % 2] {
             let (target, rates) = &mut sides[side];
             rates.push(target.run(&measure)?.trim().parse()?);
@@ -87,7 +98,7 @@ pub(super) fn compare(
         &our_rates,
         "by hand",
         &their_rates,
-        Some(0.95),
+        Some(0.97),
     );
 
     for job in [third_job, second_job, first_job] {
@@ -103,6 +114,7 @@ fn start_by_hand<'a>(
     peer: &Instance,
     place: &str,
     upstream: &str,
+    buffers: &str,
 ) -> anyhow::Result<(ActiveJob, Target<'a>)> {
     let host = platform.cluster.host(platform.host_of(peer));
     let node = Node::of(host);
@@ -114,7 +126,7 @@ fn start_by_hand<'a>(
     job.metadata.retain(|name, _| name != metadata::TYPE && name != metadata::FORMATION);
     job.resurrect = false;
     job.config = ContainerConfig {
-        args: ["bash", "-c", include_str!("by_hand.sh"), "bash", engine.provider, place, upstream]
+        args: ["bash", "-c", include_str!("by_hand.sh"), "bash", engine.provider, place, upstream, buffers]
             .map(str::to_owned)
             .into(),
         env: job.config.env.into_iter().filter(|(name, _)| name == "PATH").collect(),
