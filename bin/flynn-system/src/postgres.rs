@@ -29,7 +29,8 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
     let listener = options.bind(port).await?;
 
     let mut quotas = Quotas::from_vars(&var)?;
-    let is_dedicated = InstanceName::parse(&service()).is_some_and(|name| name.dedicated.is_some());
+    let instance = InstanceName::parse(&service());
+    let is_dedicated = instance.is_some_and(|name| name.dedicated.is_some());
     if is_dedicated && var("APP_CONNECTIONS").is_none() {
         quotas.app_connections = DEDICATED_CONNECTIONS;
     }
@@ -41,10 +42,18 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         password: passwords()?,
         account: Account::of_server()?,
         certificate: certificate(),
-        dedicated_memory: is_dedicated.then_some(quotas.server_memory_bytes),
+        memory_for_caches: instance.map(|name| memory_for_caches(name, quotas.server_memory_bytes)),
     };
     let config = PeerConfig { settings, quotas, membership: membership(&component, service(), SERVER_PORT)? };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)
+}
+
+fn memory_for_caches(instance: InstanceName, limit_bytes: u64) -> u64 {
+    if instance.dedicated.is_some() {
+        return limit_bytes;
+    }
+    let host = rustix::system::sysinfo();
+    flynn_postgres::memory_of_shared_instance(limit_bytes, host.totalram * u64::from(host.mem_unit))
 }
 
 /// Runs the pooler of one host for an instance.
@@ -68,7 +77,10 @@ async fn start_pooler(component: Component) -> anyhow::Result<()> {
         discovery: discovery(&component)?,
         instance,
         password: passwords()?.current,
-        certificate: certificate().context("TLS_CERTIFICATE or TLS_KEY is missing")?,
+        certificate: TlsCert {
+            ca_cert: var("TLS_AUTHORITY").context("TLS_AUTHORITY is missing")?,
+            ..certificate().context("TLS_CERTIFICATE or TLS_KEY is missing")?
+        },
         // This folder is in memory, so the pooler can still follow the primary when the host's disk is full.
         dir: "/dev/shm".into(),
     };

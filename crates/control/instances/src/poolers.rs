@@ -46,7 +46,9 @@ pub(crate) async fn start_first(api: &ApiState, instance: InstanceName) {
             && let Some(desired) = Desired::read(api, instance).await?
             && desired.registered(api).await?.is_empty()
         {
-            desired.start_missing(api, &hosts::all(api).await?).await?;
+            let hosts = hosts::all(api).await?;
+            desired.start_missing(api, &hosts).await?;
+            desired.wait_until_registered(api, &hosts, Instant::now() + START_TIMEOUT).await?;
         }
         Ok::<_, Error>(())
     };
@@ -72,35 +74,56 @@ async fn reconcile_all(api: ApiState) -> Result<Outcome> {
     }
 
     // One broken instance must not hold up the others.
+    let hosts = hosts::all(&api).await?;
     let mut result = Ok(Outcome::Done);
+    let mut starting = Vec::new();
     for instance in services.iter().filter_map(|service| pooler::pooled_instance(service)) {
-        let service = pooler::service(instance);
-        let reconciled = match (primary_supports_poolers(&api, instance).await?, services.contains(&service)) {
-            // After a reboot, the poolers start before there is a primary, so that the apps' first connections find them.
-            (Some(true), _) | (None, true) => keep_current(&api, instance).await,
-            // An update has been undone.
-            (Some(false), true) => server::remove_service(&api, &service).await,
-            (Some(false) | None, false) => Ok(()),
-        };
-        result = reconciled.and(result);
+        match reconcile(&api, instance, services.contains(&pooler::service(instance)), &hosts).await {
+            Ok(desired) => starting.extend(desired),
+            Err(err) => result = Err(err),
+        }
+    }
+
+    let deadline = Instant::now() + START_TIMEOUT;
+    for desired in starting {
+        desired.wait_until_registered(&api, &hosts, deadline).await?;
     }
     result
 }
 
-async fn keep_current(api: &ApiState, instance: InstanceName) -> Result<()> {
-    let Some(desired) = Desired::read(api, instance).await? else { return Ok(()) };
-    let hosts = hosts::all(api).await?;
-    let registered = desired.registered(api).await?;
-    if hosts.iter().all(|host| desired.runs_on(host, &registered)) {
-        return Ok(());
+/// Starts or ends the poolers of an instance. Returns their description if some are now starting.
+async fn reconcile(
+    api: &ApiState,
+    instance: InstanceName,
+    has_poolers: bool,
+    hosts: &[Host],
+) -> Result<Option<Desired>> {
+    let needs_poolers = match primary_supports_poolers(api, instance).await? {
+        // The support ends when an update is undone.
+        Some(is_supported) => is_supported,
+        // After a reboot, the poolers start before there is a primary, so that the apps' first connections find them.
+        None => has_poolers && is_open_to_apps(api, instance).await?,
+    };
+    if !needs_poolers {
+        if has_poolers {
+            server::remove_service(api, &pooler::service(instance)).await?;
+        }
+        return Ok(None);
     }
 
-    // No app can reach an instance that the directory lacks, such as one that proves a backup.
-    let directory = store::instance::directory(&mut *api.sql().await?).await?;
-    if directory.instances.contains_key(&instance.to_string()) {
-        desired.start_missing(api, &hosts).await?;
+    let Some(desired) = Desired::read(api, instance).await? else { return Ok(None) };
+    let registered = desired.registered(api).await?;
+    if hosts.iter().all(|host| desired.runs_on(host, &registered)) || !is_open_to_apps(api, instance).await? {
+        return Ok(None);
     }
-    Ok(())
+    desired.start_missing(api, hosts).await?;
+    Ok(Some(desired))
+}
+
+/// False for an instance that only proves a backup, or that keeps a deleted resource.
+async fn is_open_to_apps(api: &ApiState, instance: InstanceName) -> Result<bool> {
+    let directory = store::instance::directory(&mut *api.sql().await?).await?;
+    Ok(directory.instances.contains_key(&instance.to_string()))
 }
 
 /// The pooler that each host should run for an instance.
@@ -152,13 +175,11 @@ impl Desired {
             });
             join_all(starts).await.into_iter().collect::<Result<()>>()
         };
-        Lock::new(cluster::LOCK_CLASS, &service).run(&api.pool, starting).await?;
-        self.wait_until_registered(api, hosts).await
+        Lock::new(cluster::LOCK_CLASS, &service).run(&api.pool, starting).await.map(drop)
     }
 
     /// Its failure lets the status warn of poolers that keep crashing.
-    async fn wait_until_registered(&self, api: &ApiState, hosts: &[Host]) -> Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
+    async fn wait_until_registered(&self, api: &ApiState, hosts: &[Host], deadline: Instant) -> Result<()> {
         loop {
             let registered = self.registered(api).await?;
             let Some(host) = hosts.iter().find(|host| !self.runs_on(host, &registered)) else { return Ok(()) };

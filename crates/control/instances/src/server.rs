@@ -168,7 +168,8 @@ pub(crate) async fn certificate_variables(sql: &mut PgConnection, host: &str) ->
     let failed = |err: CertificateError| ApiError::internal(err.to_string());
     let authority = store::instance::authority(sql, &Authority::generate().map_err(failed)?).await?;
     let issued = authority.issue(host).map_err(failed)?;
-    Ok([("TLS_CERTIFICATE".to_owned(), issued.cert), ("TLS_KEY".to_owned(), issued.key)].into())
+    let variables = [("TLS_CERTIFICATE", issued.cert), ("TLS_KEY", issued.key), ("TLS_AUTHORITY", issued.ca_cert)];
+    Ok(variables.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
 async fn start_jobs(api: &ApiState, component: &Component, app: &App, release: Release) -> Result<()> {

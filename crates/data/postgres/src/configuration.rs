@@ -76,7 +76,9 @@ const FIXED_SETTINGS: &[(&str, &str)] = &[
     // A commit is acknowledged when the sync has it on disk: `remote_write` loses it when both machines lose power.
     ("synchronous_commit", "on"),
     ("hot_standby", "on"),
-    ("hot_standby_feedback", "on"),
+    // The feedback would keep the primary from pruning recent row versions. Only a backup reads from a standby, and only if
+    // there is no primary when it begins.
+    ("hot_standby_feedback", "off"),
     ("max_standby_archive_delay", "30s"),
     ("max_standby_streaming_delay", "30s"),
     ("wal_receiver_status_interval", "10s"),

@@ -69,8 +69,8 @@ pub struct Settings {
     pub account: Option<Account>,
     /// From the cluster's authority. Without it, the server signs its own.
     pub certificate: Option<TlsCert>,
-    /// The memory of a server that has a single tenant, and so gets larger caches.
-    pub dedicated_memory: Option<u64>,
+    /// The memory by which an instance sizes its caches. The platform's own server has small ones.
+    pub memory_for_caches: Option<u64>,
 }
 
 /// A PostgreSQL server as a database that [`flynn_sirenia::Peer`] drives.
@@ -410,7 +410,8 @@ impl Postgres {
     async fn apply(&self, config: &Config) -> Result<(), PostgresError> {
         let mut state = self.lock_state().await;
         let mut desired = config.tunables.clone().unwrap_or_default();
-        for (name, value) in tunables::cache_sizes(self.settings.dedicated_memory) {
+        tunables::remove_oversized_buffers(&mut desired.data, flynn_sirenia::variables::memory_limit());
+        for (name, value) in tunables::cache_sizes(self.settings.memory_for_caches) {
             desired.data.entry(name).or_insert(value);
         }
         let tunables_changed = desired != state.tunables;

@@ -13,6 +13,8 @@ enum Kind {
     Switch,
 }
 
+const MIN_AUTOMATIC_LIMIT: u64 = 1 << 30;
+
 const MEMORY: Kind = Kind::Quantity(&["kB", "MB", "GB"]);
 const TIME: Kind = Kind::Quantity(&["ms", "s", "min", "h"]);
 
@@ -45,11 +47,22 @@ pub(crate) fn defaults() -> Tunables {
     Tunables { data, version: 0 }
 }
 
-/// Returns the defaults that differ for a dedicated server with this much memory.
+/// Returns the memory by which a shared instance sizes its caches. Its automatic limit is at least 1 GB, which a small host cannot
+/// spare. A higher limit is either a quarter of the host, or the operator's choice.
+pub fn memory_of_shared_instance(limit_bytes: u64, host_bytes: u64) -> u64 {
+    if limit_bytes > MIN_AUTOMATIC_LIMIT { limit_bytes } else { limit_bytes.min(host_bytes / 4) }
+}
+
+/// Returns the defaults that differ for an instance with this much memory.
 pub(crate) fn cache_sizes(memory_bytes: Option<u64>) -> Vec<(String, String)> {
     let Some(megabytes) = memory_bytes.map(|bytes| bytes >> 20) else { return Vec::new() };
     let sizes = [("shared_buffers", megabytes / 4), ("effective_cache_size", megabytes / 2)];
     sizes.map(|(name, size)| (name.to_owned(), format!("{size}MB"))).into()
+}
+
+/// Tunables are stored for all peers, and may have the buffers of a larger host or of an earlier limit.
+pub(crate) fn remove_oversized_buffers(desired: &mut BTreeMap<String, String>, limit_bytes: u64) {
+    desired.retain(|name, value| name != "shared_buffers" || bytes(value) <= limit_bytes / 4 * 3);
 }
 
 /// Returns the values to configure. An invalid value falls back to the default, because the server would reject the
@@ -93,6 +106,25 @@ impl Kind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_buffers_of_a_shared_instance_follow_its_host_or_the_operators_limit() {
+        for (host_mb, limit_mb, buffers) in
+            [(1024, 1024, "64MB"), (16_384, 4096, "1024MB"), (16_384, 512, "128MB"), (8192, 6144, "1536MB")]
+        {
+            let sizes = cache_sizes(Some(memory_of_shared_instance(limit_mb << 20, host_mb << 20)));
+            assert_eq!(BTreeMap::from_iter(sizes)["shared_buffers"], buffers, "{limit_mb} of {host_mb} MB");
+        }
+    }
+
+    #[test]
+    fn an_operators_buffers_are_kept_unless_they_would_fill_the_servers_memory() {
+        for (buffers, is_kept) in [("32MB", true), ("1536MB", true), ("2GB", false)] {
+            let mut stored = BTreeMap::from([("shared_buffers".to_owned(), buffers.to_owned())]);
+            remove_oversized_buffers(&mut stored, 2 << 30);
+            assert_eq!(!stored.is_empty(), is_kept, "{buffers}");
+        }
+    }
 
     #[test]
     fn defaults_are_values_and_others_are_checked() {

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::process::ExitStatus;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use flynn_catalogue::pooler;
 use flynn_discoverd_client::Client;
@@ -18,12 +18,10 @@ use tracing::warn;
 
 use super::PROGRAM;
 use super::configuration::{self, Configuration, SETTINGS_FILE, USERS_FILE};
-use super::console::Console;
+use super::console::{Console, SILENCE_TIMEOUT};
 use crate::database::Postgres;
 
 const RESTART_DELAY: Duration = Duration::from_millis(500);
-/// A pooler that stays silent for longer is on a host that is lost or cut off.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone)]
 pub(crate) struct Pool {
@@ -61,14 +59,12 @@ impl Pool {
     /// A pooler that cannot be reached loses its registration, and so all of its clients.
     async fn disconnect_or_evict(&self, pooler: &Instance, role: &str, password: &Secret) -> io::Result<()> {
         let address = pooler.addr.parse().map_err(io::Error::other)?;
-        let disconnecting = async {
-            while Console::open(address, password)?.disconnect(role).await.is_err() {
-                tokio::time::sleep(RETRY_DELAY).await;
+        let deadline = Instant::now() + SILENCE_TIMEOUT;
+        while Instant::now() < deadline {
+            if Console::open(address, password)?.disconnect(role).await.is_ok() {
+                return Ok(());
             }
-            Ok(())
-        };
-        if let Ok(result) = tokio::time::timeout(DISCONNECT_TIMEOUT, disconnecting).await {
-            return result;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
 
         warn!(%address, "cannot close the connections of a role at a pooler: deregistering the pooler");
@@ -109,6 +105,7 @@ async fn serve(database: &Postgres, address: SocketAddr) -> io::Result<ExitStatu
         server_port: settings.port,
         upstream_port: settings.port,
         login_retry_delay: Duration::from_secs(1),
+        authority_file: None,
         users_file: &users_file,
         certificate_dir: &database.volume_dir.database(),
     };

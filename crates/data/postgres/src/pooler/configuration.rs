@@ -24,6 +24,8 @@ pub(super) struct Configuration<'a> {
     pub(super) upstream_port: u16,
     /// After a failed login to the server, the pooler refuses queries for this long.
     pub(super) login_retry_delay: Duration,
+    /// Verifies a primary in another job. A lost primary's address may pass to an app, which could ask for the peers' password.
+    pub(super) authority_file: Option<&'a Path>,
     pub(super) users_file: &'a Path,
     pub(super) certificate_dir: &'a Path,
 }
@@ -34,6 +36,10 @@ impl Configuration<'_> {
         let (ip, port) = (listen.ip(), listen.port());
         let (users_file, certificate_dir) = (self.users_file.display(), self.certificate_dir.display());
         let retry_seconds = self.login_retry_delay.as_secs_f32();
+        let server_tls = match self.authority_file {
+            Some(file) => format!("server_tls_sslmode = verify-ca\nserver_tls_ca_file = {}", file.display()),
+            None => "server_tls_sslmode = disable".to_owned(),
+        };
 
         format!(
             "[databases]
@@ -58,7 +64,7 @@ max_user_client_connections = 2000
 max_prepared_statements = 200
 ignore_startup_parameters = {IGNORED_SETTINGS}
 server_login_retry = {retry_seconds}
-server_tls_sslmode = disable
+{server_tls}
 client_tls_sslmode = prefer
 client_tls_cert_file = {certificate_dir}/{CERTIFICATE_FILE}
 client_tls_key_file = {certificate_dir}/{KEY_FILE}

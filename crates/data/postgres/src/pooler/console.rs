@@ -8,14 +8,16 @@ use std::time::Duration;
 use flynn_types::secret::Secret;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Split};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::database::POLL_INTERVAL;
 use crate::programs::Programs;
 
 const CONSOLE_DATABASE: &str = "pgbouncer";
 /// A login that takes longer is waiting for a primary that has failed.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
+const LOGIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// A pooler that stays silent for longer is on a host that is lost or cut off.
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A session at the console, which ends when it is dropped.
 pub(super) struct Console {
@@ -38,6 +40,8 @@ impl Console {
         command.env("PGHOST", address.ip().to_string()).env("PGPORT", address.port().to_string());
         command.env("PGDATABASE", CONSOLE_DATABASE).env("PGCONNECT_TIMEOUT", "10");
         command.env("PGSSLMODE", "disable").env("PGGSSENCMODE", "disable");
+        // An app that has got the address of a dead pooler could otherwise ask for the password in clear text.
+        command.env("PGREQUIREAUTH", "scram-sha-256");
         command.env("PGUSER", "flynn").env("PGPASSWORD", password.expose());
 
         let mut psql = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -79,13 +83,13 @@ impl Console {
             }
             _ => None,
         };
-        Ok(self.run("SHOW CLIENTS").await?.iter().filter_map(client).collect())
+        Ok(timeout(SILENCE_TIMEOUT, self.run("SHOW CLIENTS")).await??.iter().filter_map(client).collect())
     }
 
     /// Closes a role's connections. PgBouncer checks a password only when its client connects.
     pub(super) async fn disconnect(mut self, role: &str) -> io::Result<()> {
         for client in self.clients().await?.iter().filter(|client| client.role == role) {
-            self.run(&format!("KILL_CLIENT {}", client.id)).await?;
+            timeout(SILENCE_TIMEOUT, self.run(&format!("KILL_CLIENT {}", client.id))).await??;
         }
         Ok(())
     }

@@ -26,6 +26,7 @@ use crate::database::POLL_INTERVAL;
 use crate::tls::{CERTIFICATE_FILE, KEY_FILE};
 use crate::{Account, ProgramError, Programs};
 
+const AUTHORITY_FILE: &str = "authority.crt";
 /// How often a replaced pooler looks for clients. By the first check, those who got its address have connected.
 const RETIREMENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -61,6 +62,7 @@ impl LocalPooler {
         fs::write(self.dir.join(USERS_FILE), configuration::users(&self.password))?;
         fs::write(self.dir.join(CERTIFICATE_FILE), &self.certificate.cert)?;
         fs::write(self.dir.join(KEY_FILE), &self.certificate.key)?;
+        fs::write(self.dir.join(AUTHORITY_FILE), &self.certificate.ca_cert)?;
         let follower = Follower::start(self.discovery.watch(&self.database.to_string()), self.address.port()).await;
         self.write_settings(follower.primary_ip())?;
 
@@ -160,6 +162,7 @@ impl LocalPooler {
             server_port: self.database.engine.port,
             upstream_port: self.address.port(),
             login_retry_delay: Duration::from_millis(100),
+            authority_file: Some(&self.dir.join(AUTHORITY_FILE)),
             users_file: &self.dir.join(USERS_FILE),
             certificate_dir: &self.dir,
         };

@@ -28,6 +28,8 @@ const ALLOCATION_PERCENT: u64 = 65;
 /// A lower limit does not keep a process from filling memory that it has allocated already. Above this share of resident
 /// memory, the queries of limited processes are therefore cancelled.
 const CANCEL_PERCENT: u64 = 75;
+/// An entry of eight bytes maps a page of 4 KiB.
+const BYTES_PER_PAGE_TABLE_BYTE: u64 = 512;
 
 /// Its thread ends when this is dropped.
 pub(super) struct MemoryGuard(Arc<Mutex<Observations>>);
@@ -46,6 +48,8 @@ struct Watcher {
     quotas: Quotas,
     /// The memory that is left beside the shared buffers.
     available_bytes: u64,
+    /// The kernel needs this much for each process that has touched all shared buffers.
+    page_table_bytes: u64,
     /// The processes whose limit is lowered.
     limited: BTreeSet<i32>,
 }
@@ -101,14 +105,17 @@ impl Watcher {
             set_limit(process.pid, quotas.query_memory_bytes);
         }
 
-        let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_memory_bytes(server));
-        Self { reader, server, quotas, available_bytes, limited: BTreeSet::new() }
+        let shared_bytes = shared_memory_bytes(server);
+        let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_bytes);
+        let page_table_bytes = shared_bytes / BYTES_PER_PAGE_TABLE_BYTE;
+        Self { reader, server, quotas, available_bytes, page_table_bytes, limited: BTreeSet::new() }
     }
 
     /// Adjusts the limits, and returns the time until the next poll.
     fn poll(&mut self, observations: &Mutex<Observations>) -> Duration {
         let processes = self.reader.children(self.server);
-        let available_bytes = self.available_bytes.saturating_sub(parallel_memory_bytes());
+        let page_table_bytes = self.page_table_bytes * processes.len() as u64;
+        let available_bytes = self.available_bytes.saturating_sub(parallel_memory_bytes() + page_table_bytes);
         let budget = available_bytes / 100 * ALLOCATION_PERCENT;
         let allocations: Vec<_> = processes.iter().map(|process| process.allocated_bytes).collect();
         let has_large_query = allocations.iter().any(|bytes| *bytes > 2 * MIN_SHARE_BYTES);

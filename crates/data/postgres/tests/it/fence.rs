@@ -34,7 +34,7 @@ async fn database(last: u8) -> TestDatabase {
     open_to_all(volume.path());
     let settings = Settings {
         certificate: None,
-        dedicated_memory: None,
+        memory_for_caches: None,
         volume: volume.path().join("data"),
         listen: address(last).into(),
         port: 5432,

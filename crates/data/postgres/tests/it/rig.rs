@@ -103,7 +103,7 @@ impl Cluster {
         let volume = self.volume(number);
         let settings = Settings {
             certificate: None,
-            dedicated_memory: None,
+            memory_for_caches: None,
             volume: volume.clone(),
             listen: ip,
             port: 5432,

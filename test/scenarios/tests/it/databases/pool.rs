@@ -79,6 +79,7 @@ fn a_client_of_the_pool_outlasts_a_restart_of_its_single_server_but_not_a_rotati
     shell.run("for app in shop other; do flynn create -r $app $app; flynn -a $app resource add postgres; done");
     let [mut shop, mut other] = ["shop", "other"].map(|owner| Session::open(&platform, &user, owner));
     assert_eq!(shop.ask("CREATE TABLE orders AS SELECT 0 AS id; TABLE orders"), "0");
+    assert_ne!(shop.ask("SHOW shared_buffers"), "32MB", "the buffers do not follow the instance's memory");
 
     // The other app's transaction never ends, and must not keep the server from restarting.
     assert_eq!(other.ask("BEGIN; SELECT 1"), "1");
@@ -106,8 +107,8 @@ fn a_client_of_the_pool_outlasts_a_restart_of_its_single_server_but_not_a_rotati
 
     shell.run("flynn -a shop resource add postgres --dedicated");
     wait_for_poolers(&platform, "a dedicated instance has its own pooler", |jobs| jobs.len() == 2);
-    shell.run("flynn -a shop delete -y --purge");
-    wait_for_poolers(&platform, "that pooler ends with its instance", |jobs| jobs.len() == 1);
+    shell.run("flynn -a shop delete -y");
+    wait_for_poolers(&platform, "that pooler ends when its instance stops", |jobs| jobs.len() == 1);
     platform.cluster.down().unwrap();
 }
 
