@@ -16,9 +16,10 @@ const LARGE: &str = "git config pack.window 0; git config gc.auto 0
     mkdir files; head -c 300M /dev/urandom | split -b 15k -a 5 -d - files/";
 
 /// The steps that no platform can avoid.
-const BY_HAND: &str =
-    "git init -q --bare ../bare; git push -q ../bare main; git clone -q --shared -b main ../bare ../checkout
-    mksquashfs ../checkout ../checkout.squashfs -comp zstd -Xcompression-level 3 -no-progress -quiet -e .git";
+const PUSH_BY_HAND: &str =
+    "git init -q --bare ../bare; git push -q ../bare main; git clone -q --shared -b main ../bare ../checkout";
+const PACK_BY_HAND: &str =
+    "mksquashfs ../checkout ../checkout.squashfs -comp zstd -Xcompression-level 3 -no-progress -quiet";
 /// Each takes more than a minute.
 const LARGE_APPS: usize = 3;
 
@@ -47,13 +48,16 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 }
 
 fn measure_large_site(platform: &Platform, user: &User<'_>, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let [mut first, mut by_hand, mut beside, mut inside, mut waits] = <[Series; 5]>::default();
+    let [mut first, mut by_hand, mut tuned, mut beside, mut inside, mut waits] = <[Series; 6]>::default();
     for round in 0..rounds {
         let name = format!("large{round}");
         let site = Site::new(platform, user, &name)?;
         site.run(&format!("{LARGE}; git add -A; git commit -qm files; sync"))?;
-        by_hand.time(|| site.run(BY_HAND))?;
-        site.run("rm -rf ../bare ../checkout*; sync")?;
+        // Flynn turns the search for duplicates off, because all these files have one size.
+        for (times, option) in [(&mut by_hand, ""), (&mut tuned, "-no-duplicates")] {
+            times.time(|| site.run(&format!("{PUSH_BY_HAND}; {PACK_BY_HAND} {option} -e .git")))?;
+            site.run("rm -rf ../bare ../checkout*; sync")?;
+        }
         first.push(site.push("one")?.answer);
 
         site.run("sync")?;
@@ -66,7 +70,8 @@ fn measure_large_site(platform: &Platform, user: &User<'_>, rounds: usize, table
         inside.push(site.push("four")?.answer);
     }
 
-    table.compare("push of 300 MB in 20,000 files until the app answers, s", &first, "by hand", &by_hand, 1.5);
+    table.compare("push of 300 MB in 20,000 files until the app answers, s", &first, "by hand", &by_hand, 1.2);
+    table.compare("the same beside mksquashfs -no-duplicates, s", &first, "by hand", &tuned, 1.2);
     table.bound_median("push that changes one file beside their folder, s", &beside, 2.0);
     table.bound_median("push that changes one file inside their folder, s", &inside, 2.0);
     table.note("from the first answer until the jobs count as stable, s", &waits.spread(), "-");

@@ -37,14 +37,16 @@ impl Tar {
         let listing = Listing::read(&mut self.read()?)?;
         let mut source = self.read()?;
         let mut accounts = Accounts::default();
-        let mut options = vec![
-            // Layers travel only inside the cluster, so compression time matters more than size. The default level
-            // takes thirty times as long to save a tenth.
-            ("-Xcompression-level", "3".to_owned()),
-            // The default is a quarter of the machine's memory, which may exceed the job's limit.
-            ("-mem", "256M".to_owned()),
-        ];
-        options.extend(listing.root_mode.map(|mode| ("-root-mode", format!("{mode:o}"))));
+
+        // Layers travel only inside the cluster, so compression time matters more than size. The default level takes thirty
+        // times as long to save a tenth.
+        let mut options = vec!["-Xcompression-level", "3"];
+        // The default is a quarter of the machine's memory, which may exceed the job's limit.
+        options.extend(["-mem", "256M"]);
+        let root_mode = listing.root_mode.map(|mode| format!("{mode:o}"));
+        options.extend(root_mode.iter().flat_map(|mode| ["-root-mode", mode]));
+        options.extend(listing.duplicates.option());
+
         let packer = Packer::start_with(out, Times::KeptUntil(listing.max_mtime), &options)?;
         let packed = packer.pack(|stdin| write(&listing, &mut source, buffered(stdin), &mut accounts))?;
         packed.map_err(LayerError::Read)?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
+use flynn_image::DuplicateSearch;
 use tar::{Archive, Entry, EntryType};
 
 use crate::LayerError;
@@ -41,6 +42,7 @@ pub(crate) struct Listing {
     pub(crate) root_mode: Option<u32>,
     /// The newest modification time, in seconds since 1970.
     pub(crate) max_mtime: u32,
+    pub(crate) duplicates: DuplicateSearch,
     hidden: BTreeSet<Vec<u8>>,
 }
 
@@ -110,7 +112,10 @@ impl Listing {
                     ))),
                 }
             }
-            kind if is_supported(kind) && !path.is_empty() => self.insert(path, Node::Entry(number)),
+            kind if is_supported(kind) && !path.is_empty() => {
+                self.duplicates.add(entry.size(), || Ok(entry)).map_err(invalid_tar)?;
+                self.insert(path, Node::Entry(number))
+            }
             kind => Err(LayerError::Tar(format!("{} is of unknown type {:?}", text(&path), kind.as_byte() as char))),
         }
     }

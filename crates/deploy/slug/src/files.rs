@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 
 use aws_lc_rs::digest::{Algorithm, Context, SHA256};
 use flynn_http::{ClientError, Download};
+use flynn_image::DuplicateSearch;
 use futures_util::StreamExt as _;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use tokio::io::AsyncWriteExt as _;
@@ -114,6 +115,25 @@ fn has_at_least(dir: &Path, bytes: u64) -> io::Result<bool> {
         if found < bytes { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
     });
     if found < bytes { walked.map(|()| false) } else { Ok(true) }
+}
+
+/// Estimates the search for duplicates in a directory, without its `excluded` entries.
+pub(crate) fn duplicate_search(dir: &Path, excluded: &[OsString]) -> io::Result<DuplicateSearch> {
+    let mut search = DuplicateSearch::default();
+    let mut add = |path: &Path, metadata: &Metadata| {
+        if metadata.is_file() { search.add(metadata.len(), || File::open(path)) } else { Ok(()) }
+    };
+
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        if !metadata.is_dir() {
+            add(&entry.path(), &metadata)?;
+        } else if !excluded.contains(&entry.file_name()) {
+            for_each_file(&entry.path(), &mut add)?;
+        }
+    }
+    Ok(search)
 }
 
 /// Hex digest of a file's bytes.

@@ -1,5 +1,6 @@
 //! Packs the app's directory into the slug's layers, usually one.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -80,11 +81,13 @@ pub(crate) fn pack(
         let mut squash = squash(&[&Path::new(app.file_name().unwrap_or_default()).join(name)], &file, time);
         // Keep the parent directory in the paths, as tar does.
         squash.current_dir(app.parent().unwrap_or(app)).arg("-no-strip");
+        squash.args(duplicates_option(&app.join(name), &[])?);
         run(squash)?;
         layers.push(Layer::from_file(file, contents.digest, previous)?);
     }
     let file = dirs.slug(layers.len());
     let mut squash = squash(&[app, &etc], &file, time);
+    squash.args(duplicates_option(app, &large)?);
     if !large.is_empty() {
         squash.arg("-e").args(large.iter().map(|name| app.join(name)));
     }
@@ -134,6 +137,10 @@ fn squash(sources: &[&Path], to: &Path, time: u64) -> Command {
     // mksquashfs rejects its time options if this variable is set.
     squash.env_remove("SOURCE_DATE_EPOCH");
     squash
+}
+
+fn duplicates_option(dir: &Path, excluded: &[OsString]) -> Result<Option<&'static str>, BuildError> {
+    Ok(files::duplicate_search(dir, excluded).map_err(FileError::at("read", dir))?.option())
 }
 
 fn run(mut squash: Command) -> Result<(), BuildError> {

@@ -51,14 +51,14 @@ impl Packer {
             Compression::Quick => "3",
             Compression::Small => "15",
         };
-        Self::start_with(out, Times::Dropped, &[("-Xcompression-level", level.to_owned())])
+        Self::start_with(out, Times::Dropped, &["-Xcompression-level", level])
     }
 
     /// Starts writing `out`, which must not exist, with additional `mksquashfs` options.
     ///
     /// # Errors
     /// Fails if `mksquashfs` cannot be started.
-    pub fn start_with(out: &Path, times: Times, options: &[(&str, String)]) -> Result<Self, CommandError> {
+    pub fn start_with(out: &Path, times: Times, options: &[&str]) -> Result<Self, CommandError> {
         // mksquashfs rejects its time options if this variable is set.
         const UNTIL: &str = "SOURCE_DATE_EPOCH";
         let (dropped, until): (&[&str], _) = match times {
@@ -69,7 +69,7 @@ impl Packer {
             .args([Path::new("-"), out, Path::new("-tar")])
             .args(OPTIONS)
             .args(dropped)
-            .args(options.iter().flat_map(|(name, value)| [*name, value.as_str()]))
+            .args(options)
             .args(["-processors", PROCESSORS])
             .with(|c: &mut Command| {
                 match until {

@@ -171,3 +171,20 @@ fn invalid_layers_are_refused_with_the_reason() {
     // An empty layer is valid.
     convert(&dir, "empty", &[0; 1024]).unwrap();
 }
+
+#[test]
+fn an_image_with_map_tiles_is_packed_without_comparing_each_tile_with_all_others() {
+    let dir = TempDir::new().unwrap();
+    let mut tar = Builder::new(Vec::new());
+    for number in 0..2100 {
+        entry(&mut tar, EntryType::Regular, &format!("tiles/{number}"), 0o644, &format!("{number:08}"));
+    }
+    convert(&dir, "map", &tar.into_inner().unwrap()).unwrap();
+
+    let unsquashfs = |arguments: &[&str]| {
+        let output = Command::new("unsquashfs").args(arguments).current_dir(&dir).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(unsquashfs(&["-stat", "map"]).contains("Duplicates are not removed"));
+    assert_eq!(unsquashfs(&["-cat", "map", "tiles/1000"]), "00001000");
+}

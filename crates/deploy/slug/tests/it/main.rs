@@ -142,6 +142,29 @@ async fn an_unchanged_large_directory_is_not_packed_again() {
     assert_ne!(fixture.build().await.unwrap().layers[0].id, first.layers[0].id);
 }
 
+#[tokio::test]
+async fn a_folder_of_map_tiles_is_packed_without_comparing_each_tile_with_all_others() {
+    let fixture = Fixture::new(&[("index.html", "map")]);
+    for number in 0..2100 {
+        fixture.write("source", &[(&format!("tiles/{number}"), &format!("{number:08}"))]);
+    }
+    let was_searched = |layer: &flynn_types::image::ImageLayer| {
+        let file = fixture.path("store").join(format!("{}.squashfs", layer.id));
+        let summary = Command::new("unsquashfs").arg("-stat").arg(file).output().unwrap();
+        assert!(summary.status.success());
+        String::from_utf8_lossy(&summary.stdout).contains("Duplicates are removed")
+    };
+
+    let small = fixture.build().await.unwrap();
+    assert_eq!(small.layers.iter().map(was_searched).collect::<Vec<_>>(), [false]);
+    assert_eq!(std::fs::read_to_string(fixture.slug(&small).join("app/tiles/2099")).unwrap(), "00002099");
+
+    // The folder now gets a layer of its own.
+    std::fs::File::create(fixture.path("source/tiles/world")).unwrap().set_len(33 << 20).unwrap();
+    let large = fixture.build().await.unwrap();
+    assert_eq!(large.layers.iter().map(was_searched).collect::<Vec<_>>(), [false, true]);
+}
+
 const COMPILE: &str = r#"#!/bin/bash
 set -e
 [ -f "$1/Procfile" ]
