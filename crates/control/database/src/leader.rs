@@ -12,6 +12,8 @@ use sqlx::postgres::PgConnectOptions;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::reuse::Reuse;
+
 /// A healthy server answers sooner, so names are only polled while something is slow.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,6 +29,7 @@ pub(crate) struct Leader {
     lookups: Mutex<Lookups>,
     /// The turns to open a new connection, which all pools of this server share.
     pub(crate) logins: Semaphore,
+    pub(crate) reuse: Reuse,
 }
 
 #[derive(Default)]
@@ -44,7 +47,10 @@ impl Leader {
         let mut leaders = LEADERS.lock();
         let entry = leaders.entry(name.clone().unwrap_or_default());
         let logins = Semaphore::new(CONCURRENT_LOGINS);
-        Arc::clone(entry.or_insert_with(|| Arc::new(Self { name, lookups: Mutex::default(), logins })))
+        Arc::clone(
+            entry
+                .or_insert_with(|| Arc::new(Self { name, lookups: Mutex::default(), logins, reuse: Reuse::default() })),
+        )
     }
 
     /// Waits until the name is seen at another address after `since`.

@@ -21,6 +21,7 @@ mod migrate;
 mod options;
 pub mod owners;
 mod pool;
+mod reuse;
 pub mod saved_dumps;
 pub mod tasks;
 mod trim;

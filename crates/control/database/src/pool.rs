@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::leader::Leader;
+use crate::reuse::needs_login;
 
 const MAX_CONNECTIONS: u32 = 20;
 /// Timeout for getting a connection, including retries during a failover.
@@ -187,8 +188,8 @@ async fn connect_in_turn<T, F>(pool: &PgPool, leader: &Leader, connect: &impl Fn
 where
     F: Future<Output = Result<T, sqlx::Error>>,
 {
-    let will_log_in = pool.num_idle() == 0 && pool.size() < pool.options().get_max_connections();
-    if !will_log_in {
+    leader.reuse.wait_for_return(pool).await;
+    if !needs_login(pool) {
         return connect().await;
     }
 

@@ -1,4 +1,4 @@
-//! Pools during a failover.
+//! Pools during a failover, and their growth.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -166,4 +166,20 @@ async fn a_burst_of_requests_is_served_by_a_new_primary_that_logs_clients_in_slo
     let results = join_all((0..20).map(|_| request())).await;
 
     assert!(results.iter().all(Result::is_ok), "{results:?}");
+}
+
+#[tokio::test]
+async fn a_task_waits_for_the_connection_that_is_about_to_return() {
+    let database = Database::empty().await;
+    let pool = pool(database.options(), "reuse-test");
+    let mut first = acquire(&pool).await.unwrap();
+
+    let mut second = acquire(&pool);
+    assert!(futures_util::FutureExt::now_or_never(&mut second).is_none());
+    first.return_to_pool().await;
+    let _second = second.await.unwrap();
+    assert_eq!(pool.size(), 1);
+
+    let _third = acquire(&pool).await.unwrap();
+    assert_eq!(pool.size(), 2, "a connection that stays in use holds nobody up");
 }
