@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_types::discoverd::CONTROLLER_SERVICE;
 use flynn_types::error::with_causes;
 use http::header::CONNECTION;
 use http::request::Parts;
@@ -29,6 +30,8 @@ use crate::worker_context::Worker;
 /// A request that must not be retried elsewhere fails after this many `backend_silence` periods without its host, which may
 /// only be cut off briefly.
 const UNREACHABLE_TIMEOUT_FACTOR: u32 = 2;
+/// The same for a controller, if another one can serve the client's next attempt. This allows for one more failed connection.
+const UNREACHABLE_CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The inputs that all attempts of one request share.
 pub(super) struct RetryLoop<'a> {
@@ -259,7 +262,17 @@ impl RetryLoop<'_> {
         let limits = &self.worker.shared.settings.limits;
         let Some(probe_at) = probe_at else { return std::future::pending().await };
         if !may_abandon {
-            wait_until_unreachable(backend, limits, limits.backend_silence * UNREACHABLE_TIMEOUT_FACTOR).await;
+            let service = &self.route.service;
+            let timeout = limits.backend_silence * UNREACHABLE_TIMEOUT_FACTOR;
+            wait_until_unreachable(backend, limits, timeout.min(UNREACHABLE_CONTROLLER_TIMEOUT)).await;
+
+            let has_other_controller =
+                *service.name == *CONTROLLER_SERVICE && service.has_other_healthy(self.route.leader, tried, backend.id);
+            if has_other_controller {
+                eject_as_hung(backend, limits);
+            } else {
+                wait_until_unreachable(backend, limits, timeout).await;
+            }
             return AttemptError::Unreachable;
         }
         loop {

@@ -136,3 +136,24 @@ async fn a_request_waiting_on_an_unreachable_host_gets_a_response() {
     let _queue = doomed.lose_power().await;
     assert_eq!(within(client.response(false)).await.status, 503);
 }
+
+#[tokio::test]
+async fn a_change_at_a_controller_on_a_lost_host_fails_early_and_can_be_repeated() {
+    // A request to an app would wait for ten minutes.
+    let limits = Limits { backend_silence: Duration::from_secs(300), ..doubtful().limits };
+    let doomed = LostHostBackend::new();
+    let good = Backend::named("good").await;
+    let routes = vec![route("example.com", "controller")];
+    let rig =
+        Rig::with(Settings { limits, ..doubtful() }, routes, vec![members("controller", &[doomed.address()])]).await;
+
+    let mut client = rig.client().await;
+    client.send(CHANGE).await;
+    let _peer = doomed.request().await;
+    rig.members(members("controller", &[doomed.address(), good.address])).await;
+    let _queue = doomed.lose_power().await;
+
+    assert_eq!(within(client.response(false)).await.status, 503);
+    assert_eq!(good.connections(), 0, "the lost controller may have made the change");
+    assert_eq!(within(rig.client().await.round_trip(CHANGE)).await.text(), "good");
+}
