@@ -93,4 +93,17 @@ impl Info {
         let prefix = format!(",port={},state=online,offset=", crate::PORT);
         self.0.lines().filter_map(|line| line.split_once(&prefix)?.1.split(',').next()?.parse().ok()).max()
     }
+
+    pub(crate) fn downstream_ip(&self) -> Option<std::net::IpAddr> {
+        let suffix = format!(",port={},state=online,", crate::PORT);
+        self.0.lines().find_map(|line| line.split_once(&suffix)?.0.split_once(":ip=")?.1.parse().ok())
+    }
+
+    /// Whether this replica has applied everything that its primary had written at the time of that report.
+    pub(crate) fn has_received_all_of(&self, primary: &Self) -> bool {
+        primary.text("role") == "master"
+            && self.text("master_link_status") == "up"
+            && self.text("master_replid") == primary.text("master_replid")
+            && self.offset() >= primary.offset()
+    }
 }

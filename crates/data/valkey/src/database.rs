@@ -177,13 +177,16 @@ impl Valkey {
         if self.process.is_ready()
             && let Ok(mut server) = self.connect().await
         {
-            if let Mode::Standby { generation, is_sync: true, upstream } = mode {
-                self.announce_departure(&upstream, generation).await;
+            if let Mode::Standby { generation, is_sync: true, upstream } = &mode {
+                self.announce_departure(upstream, *generation).await;
                 let _ = self.detach(&mut server).await; // the shutdown may take longer than the primary waits
             }
 
             // The stop would wait for a running dump too.
             let _ = server.call(&["CLIENT", "KILL", "USER", "default", "TYPE", "replica"]).await;
+            if matches!(mode, Mode::Primary { has_sync: true, open: true, .. }) {
+                self.hand_over(server).await;
+            }
         }
         self.process.stop(STOP_TIMEOUT).await;
     }

@@ -17,6 +17,7 @@ mod connection;
 mod database;
 mod departure;
 mod error;
+mod hand_over;
 mod monitor;
 mod passwords;
 mod peer;

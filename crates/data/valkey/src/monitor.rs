@@ -102,10 +102,7 @@ impl Valkey {
             tokio::time::sleep(POLL_INTERVAL).await;
             let own = server.info().await?;
 
-            let is_received = target.text("role") == "master"
-                && own.text("master_link_status") == "up"
-                && own.text("master_replid") == target.text("master_replid")
-                && own.offset() >= target.offset();
+            let is_received = own.has_received_all_of(&target);
             // After a full copy, the append-only file holds the old data until it has been rewritten.
             let pending = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_buffer_length"];
             let is_written = own.number("aof_enabled") == 1

@@ -126,3 +126,35 @@ async fn a_server_comes_back_after_a_power_cut_has_torn_its_last_write() {
 async fn a_peer_that_has_lost_the_others_can_be_backed_up() {
     scenarios::dumps_of_the_last_peer::<App>("default", "0").await;
 }
+
+#[tokio::test]
+async fn a_primary_that_is_stopped_waits_only_for_a_sync_that_lacks_writes() {
+    for is_behind in [false, true] {
+        let (cluster, roles) = Cluster::of_three().await;
+        let has_waited = || cluster.log(roles.primary).contains("Waiting for replicas before shutting down");
+        let mut app = App::of(&cluster, roles.primary).await;
+        let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+        if is_behind {
+            sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
+        }
+
+        let mut last = app.call("INCR orders").await.unwrap();
+        let writing = async {
+            while let Ok(count) = app.call("INCR orders").await {
+                last = count;
+            }
+        };
+        let catching_up = async {
+            if is_behind {
+                wait_until("the primary waits", async || has_waited().then_some(())).await;
+                sync.call(&["CLIENT", "UNPAUSE"]).await.unwrap();
+            }
+        };
+        let primary = cluster.client(roles.primary);
+        tokio::join!(primary.stop(), writing, catching_up).0.unwrap();
+
+        cluster.wait_until_writable(roles.sync).await;
+        assert_eq!(App::of(&cluster, roles.sync).await.call("GET orders").await, Ok(last));
+        assert_eq!(has_waited(), is_behind);
+    }
+}
