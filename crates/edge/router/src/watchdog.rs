@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last thing that a worker did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +55,9 @@ pub(crate) struct Heartbeat {
 
 impl Heartbeat {
     /// Increments the counter for as long as this thread's runtime makes progress.
-    pub(crate) async fn beat(&self) {
+    pub(crate) async fn beat(&self, limit: Duration) {
         self.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
-        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        let mut ticks = tokio::time::interval(interval_for(limit));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -121,8 +122,13 @@ impl Watchdog {
     }
 }
 
+/// Returns the time between two beats, and between two checks, if a worker may stall for `limit`.
+fn interval_for(limit: Duration) -> Duration {
+    (limit / 4).clamp(MIN_INTERVAL, MAX_INTERVAL)
+}
+
 fn watch(workers: &[Arc<Heartbeat>], limit: Duration, stopped: &mpsc::Receiver<()>, stalled: &CancellationToken) {
-    let interval = (limit / 4).clamp(HEARTBEAT_INTERVAL, Duration::from_secs(1));
+    let interval = interval_for(limit);
     let mut trackers: Vec<HeartbeatTracker> = workers.iter().map(|_| HeartbeatTracker::default()).collect();
     let mut last = Instant::now();
     while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(interval) {

@@ -66,7 +66,8 @@ async fn run(start: WorkerConfig) {
     running.spawn_local(port_routes::serve(Rc::clone(&worker), changed.clone(), tcp_ports, index, worker_count));
     let sweeper = tokio::task::spawn_local(sweep(Rc::clone(&worker), changed));
     let heartbeat = Arc::clone(&worker.heartbeat);
-    let beating = tokio::task::spawn_local(async move { heartbeat.beat().await });
+    let stall_limit = worker.shared.settings.limits.worker_stall;
+    let beating = tokio::task::spawn_local(async move { heartbeat.beat(stall_limit).await });
     while let Some(ended) = running.join_next().await {
         if let Err(err) = ended {
             error!(%err, "a listener failed");

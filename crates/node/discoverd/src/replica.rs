@@ -391,6 +391,11 @@ impl RegistryHandle {
         self.replica.applied_index()
     }
 
+    /// Watches [`Self::applied_index`], which changes with every change of the registry.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.replica.applied()
+    }
+
     /// False until this node has received the cluster's state once.
     pub fn has_synced(&self) -> bool {
         self.replica.with(|s| s.last_applied.is_some())

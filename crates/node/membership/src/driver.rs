@@ -26,6 +26,8 @@ use crate::{Membership, Policy, storage};
 /// A tick reads only memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+/// A tunnel without peers carries nothing, and is repaired when the first one asks to join.
+const LONE_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Between the introductions of a host that has no leader.
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
 const TUNNEL_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,6 +63,7 @@ impl Membership {
     async fn follow_cluster(&self, discoverd: &Discoverd) {
         let registry = discoverd.registry();
         let (mut lease_index, mut applied, mut repaired_at) = (None, BTreeMap::new(), Instant::now());
+        let mut changes = registry.changes();
         loop {
             let index = registry.meta_index(flynn_network::lease::SERVICE);
             if index != std::mem::replace(&mut lease_index, index) && index.is_some() {
@@ -78,12 +81,25 @@ impl Membership {
                 state.forget_old_guests(now());
             }
             let hosts = self.other_hosts();
-            if hosts != applied || repaired_at.elapsed() >= REPAIR_INTERVAL {
+            let interval = if hosts.is_empty() { LONE_REPAIR_INTERVAL } else { REPAIR_INTERVAL };
+            if hosts != applied || repaired_at.elapsed() >= interval {
                 self.repair_tunnel().await;
                 (applied, repaired_at) = (hosts, Instant::now());
             }
-            sleep(POLL_INTERVAL).await;
+            tokio::select! {
+                () = self.wait_for_tick() => {}
+                _ = changes.changed(), if applied.is_empty() => {}
+            }
         }
+    }
+
+    /// Waits for the next tick. A lone host that has its secret ticks rarely, because another host begins by asking to join.
+    async fn wait_for_tick(&self) {
+        let mut has_peers = self.has_peers.subscribe();
+        if self.secret().is_none() || *has_peers.borrow() {
+            return sleep(POLL_INTERVAL).await;
+        }
+        let _ = tokio::time::timeout(REPAIR_INTERVAL, has_peers.wait_for(|has_peers| *has_peers)).await;
     }
 
     fn adopt_leases(&self, leases: &Leases) {
@@ -131,7 +147,7 @@ impl Membership {
         let dir = &self.config.state_dir;
         let (mut saved_secret, mut saved_cache) = storage::load(dir).unwrap_or_default();
         loop {
-            sleep(POLL_INTERVAL).await;
+            self.wait_for_tick().await;
             let _saving = self.saving.lock().await;
             let Some(secret) = self.secret() else { continue };
             let cache = self.state.lock().cache.clone();

@@ -58,6 +58,8 @@ pub struct Membership {
     /// Locked while the secret is written.
     pub(crate) saving: tokio::sync::Mutex<()>,
     pub(crate) left_behind: tokio::sync::Notify,
+    /// Wakes the loops of a host that was alone.
+    pub(crate) has_peers: tokio::sync::watch::Sender<bool>,
     pub(crate) join_problems: Mutex<JoinProblems>,
     /// The last problem of each source, so that retries do not fill the log.
     problems: Mutex<BTreeMap<String, String>>,
@@ -85,6 +87,7 @@ impl Membership {
             tunnel,
             joining: ().into(),
             saving: ().into(),
+            has_peers: tokio::sync::watch::Sender::default(),
             left_behind: tokio::sync::Notify::new(),
             join_problems: Mutex::default(),
             problems: Mutex::default(),
@@ -149,6 +152,7 @@ impl Membership {
     }
 
     pub(crate) async fn repair_tunnel(&self) {
+        self.has_peers.send_replace(!self.other_hosts().is_empty());
         if let Some(secret) = self.secret() {
             let outcome = self.reconcile_tunnel(&secret).await;
             self.report("cannot reach the other hosts", outcome.err().map(|err| with_causes(&err)));

@@ -9,7 +9,7 @@ use flynn_network::{DeadPeer, Network};
 use flynn_types::engine::{DATABASES, Directory, InstanceName};
 use futures_util::future::join_all;
 
-/// A check reads only memory, and its delay adds to the pause of a failover.
+/// The least time between two checks. A check reads only memory, and its delay adds to the pause of a failover.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Further sweeps catch the clients that resolved the old address just before the change.
@@ -42,8 +42,13 @@ pub(super) async fn follow(network: &Network, registry: &RegistryHandle) {
     let mut primaries = Primaries::default();
     let mut directory_index = None;
     let mut services = vec![PLATFORM_DATABASE.to_owned()];
+    let mut changes = registry.changes();
+    changes.mark_changed();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
+        if primaries.replaced.is_empty() {
+            let _ = changes.changed().await; // `registry` holds the sender
+        }
         // Until then, the registry replays old failovers.
         if !registry.has_synced() {
             continue;
