@@ -51,7 +51,7 @@ async fn delays(cluster: &Cluster) -> anyhow::Result<Series> {
     let reader = client(cluster, (leader + 1) % cluster.len())?;
     writer.add_service("bench", &ServiceConfig::default()).await?;
     let mut watch = reader.watch("bench");
-    while watch.next().await.kind != EventKind::Current {}
+    watch.wait_until_current().await;
     let mut delays = Series::default();
     for number in 0..REGISTRATIONS {
         let instance = instance(number);

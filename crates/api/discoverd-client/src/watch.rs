@@ -56,6 +56,11 @@ impl Watch {
         &self.view
     }
 
+    /// Waits until the view of a new watch is complete.
+    pub async fn wait_until_current(&mut self) {
+        while self.next().await.kind != EventKind::Current {}
+    }
+
     /// The next event. Cancel safe.
     pub async fn next(&mut self) -> Event {
         loop {

@@ -73,11 +73,16 @@ async fn reconcile_all(api: ApiState) -> Result<Outcome> {
         }
     }
 
+    let instances: Vec<_> = services.iter().filter_map(|service| pooler::pooled_instance(service)).collect();
+    if instances.is_empty() {
+        return Ok(Outcome::Done);
+    }
+
     // One broken instance must not hold up the others.
     let hosts = hosts::all(&api).await?;
     let mut result = Ok(Outcome::Done);
     let mut starting = Vec::new();
-    for instance in services.iter().filter_map(|service| pooler::pooled_instance(service)) {
+    for instance in instances {
         match reconcile(&api, instance, services.contains(&pooler::service(instance)), &hosts).await {
             Ok(desired) => starting.extend(desired),
             Err(err) => result = Err(err),

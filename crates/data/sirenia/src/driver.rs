@@ -116,9 +116,21 @@ pub struct PeerSnapshot {
 impl PeerSnapshot {
     /// Returns the peer that takes over if this one is the primary and stops. The sync does so only if an async can follow it.
     pub fn successor(&self) -> Option<&Instance> {
-        let cluster = self.peer.state.as_ref()?;
-        let is_replaceable = self.peer.role == Role::Primary && cluster.freeze.is_none() && !cluster.asyncs.is_empty();
-        cluster.sync.as_ref().filter(|_| is_replaceable)
+        self.cluster_that_can_switch_over()?.sync.as_ref().filter(|_| self.peer.role == Role::Primary)
+    }
+
+    /// Returns the primary whose successor this peer is.
+    pub(crate) fn predecessor(&self) -> Option<&Instance> {
+        self.cluster_that_can_switch_over()?.primary.as_ref().filter(|_| self.peer.role == Role::Sync)
+    }
+
+    fn cluster_that_can_switch_over(&self) -> Option<&ClusterState> {
+        self.peer.state.as_ref().filter(|cluster| cluster.freeze.is_none() && !cluster.asyncs.is_empty())
+    }
+
+    /// Whether the server is configured as the primary. The peer has that role a little earlier.
+    pub fn runs_as_primary(&self) -> bool {
+        self.config.as_ref().is_some_and(|config| config.role == Role::Primary)
     }
 }
 

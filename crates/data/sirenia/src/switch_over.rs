@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use flynn_catalogue::pooler;
 use flynn_discoverd_client::{SWITCH_OVER_META, Watch};
-use flynn_types::discoverd::{EventKind, Instance};
+use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::Role;
 use tokio::time::timeout;
 use tracing::info;
@@ -42,8 +42,7 @@ pub fn is_leaving(peer: &Instance) -> bool {
 pub(crate) async fn announce(service: &Arc<Service>, peer: &Handle) {
     let snapshot = peer.snapshot();
     let successor = snapshot.successor();
-    let is_primary = snapshot.config.as_ref().is_some_and(|config| config.role == Role::Primary);
-    let poolers = service.watch_poolers().filter(|_| is_primary);
+    let poolers = service.watch_poolers().filter(|_| snapshot.runs_as_primary());
     if successor.is_none() && poolers.is_none() {
         return;
     }
@@ -73,7 +72,7 @@ async fn wait_until_paused(poolers: Option<Watch>) {
     let Some(mut poolers) = poolers else { return };
 
     let all_paused = async {
-        while poolers.next().await.kind != EventKind::Current {}
+        poolers.wait_until_current().await;
         while !poolers.view().instances.values().all(|instance| instance.meta.contains_key(pooler::PAUSED)) {
             poolers.next().await;
         }
@@ -89,11 +88,8 @@ pub async fn follow_switch_overs(service: &Service, peer: &Handle) -> Infallible
     let mut snapshots = peer.watch();
 
     while marked.changed().await.is_ok() {
-        let own = peer.snapshot().peer;
         // A primary without a successor announces its stop only for its poolers.
-        let cluster = own.state.filter(|cluster| cluster.freeze.is_none() && !cluster.asyncs.is_empty());
-        let primary = cluster.and_then(|cluster| cluster.primary).filter(|_| own.role == Role::Sync);
-        let Some(primary) = primary else { continue };
+        let Some(primary) = peer.snapshot().predecessor().cloned() else { continue };
         if marked.borrow().get(&primary.id).is_none_or(|mark| mark != LEAVING) {
             continue;
         }
@@ -109,10 +105,7 @@ pub async fn follow_switch_overs(service: &Service, peer: &Handle) -> Infallible
 /// Whether the successor takes writes, or will not take over because the cluster has changed in another way.
 fn has_ended(successor: &PeerSnapshot, old_primary: &str) -> bool {
     match successor.peer.role {
-        Role::Primary => {
-            let is_promoted = successor.config.as_ref().is_some_and(|config| config.role == Role::Primary);
-            is_promoted && successor.synced_downstream.is_some()
-        }
+        Role::Primary => successor.runs_as_primary() && successor.synced_downstream.is_some(),
         Role::Sync => {
             let primary = successor.peer.state.as_ref().and_then(|cluster| cluster.primary.as_ref());
             primary.is_none_or(|primary| primary.id != old_primary)

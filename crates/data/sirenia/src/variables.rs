@@ -43,11 +43,15 @@ impl Variables<'_> {
     }
 }
 
+/// Returns the machine's memory in bytes.
+pub fn host_memory() -> u64 {
+    let machine = rustix::system::sysinfo();
+    machine.totalram * u64::from(machine.mem_unit)
+}
+
 /// Returns the memory limit of this job, or the machine's memory if that is less.
 pub fn memory_limit() -> u64 {
-    let machine = rustix::system::sysinfo();
-    let mut bytes = machine.totalram * u64::from(machine.mem_unit);
-
+    let mut bytes = host_memory();
     for path in MEMORY_LIMIT_FILES {
         // Only one of the files exists, and it holds `max` if the job has no limit.
         if let Ok(text) = std::fs::read_to_string(path)

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flynn_cluster_client::Leadership;
-use flynn_types::discoverd::EventKind;
 use flynn_types::discoverd::HOST_SERVICE;
 use flynn_types::error::with_causes;
 use tokio::time::Instant;
@@ -49,7 +48,7 @@ async fn track_presence(
     members: &impl Fn() -> Option<BTreeMap<u64, String>>,
 ) {
     let (mut hosts, mut revisions) = (lifecycle.cluster.discoverd.watch(HOST_SERVICE), lifecycle.document().watch());
-    while hosts.next().await.kind != EventKind::Current {}
+    hosts.wait_until_current().await;
     let mut roster = Roster::default();
     let mut silent_since = BTreeMap::new();
     let mut ticks = tokio::time::interval(PRESENCE_INTERVAL);

@@ -11,7 +11,6 @@ use flynn_discoverd_client::Client;
 use flynn_sirenia::{Handle, Membership, PeerSnapshot, RETRY_DELAY};
 use flynn_types::discoverd::Instance;
 use flynn_types::secret::Secret;
-use flynn_types::sirenia::Role;
 use futures_util::future::try_join_all;
 use tokio::net::TcpStream;
 use tracing::warn;
@@ -78,13 +77,11 @@ impl Pool {
 /// Runs the pooler only while the peer is the primary, so that its clients look for the new one after a failover.
 pub(crate) async fn run(database: &Postgres, peer: &Handle, pool: Option<&Pool>) -> Infallible {
     let Some(pool) = pool else { return std::future::pending().await };
-    let is_primary =
-        |snapshot: &PeerSnapshot| snapshot.config.as_ref().is_some_and(|config| config.role == Role::Primary);
     let mut snapshots = peer.watch();
 
-    while snapshots.wait_for(is_primary).await.is_ok() {
+    while snapshots.wait_for(PeerSnapshot::runs_as_primary).await.is_ok() {
         let outcome = tokio::select! {
-            _ = snapshots.wait_for(|snapshot| !is_primary(snapshot)) => None,
+            _ = snapshots.wait_for(|snapshot| !snapshot.runs_as_primary()) => None,
             outcome = serve(database, pool.address) => Some(outcome),
         };
         if let Some(outcome) = outcome {

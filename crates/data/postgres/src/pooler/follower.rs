@@ -1,4 +1,4 @@
-//! Tells a local pooler when to pause, and with which primary to go on.
+//! Watches the primary, and decides when a local pooler pauses and resumes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use flynn_discoverd_client::Watch;
 use flynn_sirenia::is_leaving;
 use flynn_sirenia_client::Client as PeerClient;
-use flynn_types::discoverd::{EventKind, Instance};
+use flynn_types::discoverd::Instance;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -27,7 +27,7 @@ pub(super) struct Follower {
 impl Follower {
     /// Begins with the present primary, so that a new pooler need not pause under its first clients.
     pub(super) async fn start(mut peers: Watch, pool_port: u16) -> Self {
-        while peers.next().await.kind != EventKind::Current {}
+        peers.wait_until_current().await;
 
         let mut follower = Self { peers, pool_port, followed: None };
         follower.followed = follower.primary().filter(|primary| !is_leaving(primary)).cloned();

@@ -10,7 +10,7 @@ use std::{fs, io};
 use flynn_catalogue::pooler;
 use flynn_discoverd_client::{Client, Registration};
 use flynn_types::controller::TlsCert;
-use flynn_types::discoverd::{EventKind, Instance};
+use flynn_types::discoverd::Instance;
 use flynn_types::engine::InstanceName;
 use flynn_types::secret::Secret;
 use tokio::net::TcpStream;
@@ -119,7 +119,9 @@ impl LocalPooler {
     async fn wait_until_retired(&self) {
         let mut poolers = self.discovery.watch(&pooler::service(self.database));
         let mut first_index = None;
-        while poolers.next().await.kind != EventKind::Current {}
+        // Events must not restart this wait, because a pooler that keeps crashing causes one every few seconds.
+        let mut unused = Box::pin(self.wait_until_unused());
+        poolers.wait_until_current().await;
 
         loop {
             // A former pooler may still be registered at this address, so the job's id has to match.
@@ -134,9 +136,12 @@ impl LocalPooler {
             }
 
             let is_replaced = own.is_some() && pooler::newest_on(&self.host, registered.values()) != own;
+            if !is_replaced {
+                unused.set(self.wait_until_unused());
+            }
             tokio::select! {
                 _ = poolers.next() => {}
-                () = self.wait_until_unused(), if is_replaced => {
+                () = &mut unused, if is_replaced => {
                     info!("a newer pooler serves this host, and the last client has left");
                     return;
                 }

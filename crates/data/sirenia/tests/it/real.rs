@@ -9,7 +9,7 @@ use flynn_discoverd_client::SWITCH_OVER_META;
 use flynn_http::ServerOptions;
 use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeFiles, api, follow_switch_overs};
 use flynn_sirenia_client::{Client, PeerError};
-use flynn_types::discoverd::{EventKind, Instance};
+use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, PeerId, Role, Tunables};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -186,7 +186,7 @@ async fn a_planned_stop_of_the_primary_is_marked_until_its_successor_takes_write
     cluster.during(first.client.wait_for_read_write(timeout())).await.unwrap();
     cluster.during(second.client.wait_for_sync(&third.instance, None, timeout())).await.unwrap();
     let mut watch = cluster.client.watch(SERVICE);
-    let replay = async { while watch.next().await.kind != EventKind::Current {} };
+    let replay = watch.wait_until_current();
     tokio::time::timeout(timeout(), replay).await.unwrap();
 
     let observe = async {

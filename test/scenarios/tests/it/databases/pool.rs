@@ -87,6 +87,7 @@ fn a_client_of_the_pool_outlasts_a_restart_of_its_single_server_but_not_a_rotati
     std::thread::scope(|scope| {
         let restart = scope.spawn(|| shell.run("flynn -a flynn-postgres-17 env set NOTE=new"));
         while !restart.is_finished() {
+            // The statement is slow, so that a transaction is open when the pause begins.
             assert_eq!(shop.ask("INSERT INTO orders SELECT 1 FROM pg_sleep(0.1) RETURNING id"), "1");
             orders += 1;
         }
