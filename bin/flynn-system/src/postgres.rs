@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use flynn_catalogue::pooler;
 use flynn_postgres::provider::{self, ProviderConfig};
-use flynn_postgres::{Account, LocalPooler, Passwords, PeerConfig, Quotas, Settings};
+use flynn_postgres::{Account, LocalPooler, Passwords, PeerConfig, Quotas, ServerSize, Settings};
 use flynn_types::controller::TlsCert;
 use flynn_types::engine::InstanceName;
 
@@ -35,6 +35,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         quotas.app_connections = DEDICATED_CONNECTIONS;
     }
 
+    let membership = membership(&component, service(), SERVER_PORT)?;
     let settings = Settings {
         volume: options.volume.clone(),
         listen: options.listen,
@@ -42,18 +43,19 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         password: passwords()?,
         account: Account::of_server()?,
         certificate: certificate(),
-        memory_for_caches: instance.map(|name| memory_for_caches(name, quotas.server_memory_bytes)),
+        size: server_size(instance, membership.singleton, quotas.server_memory_bytes),
     };
-    let config = PeerConfig { settings, quotas, membership: membership(&component, service(), SERVER_PORT)? };
+    let config = PeerConfig { settings, quotas, membership };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)
 }
 
-fn memory_for_caches(instance: InstanceName, limit_bytes: u64) -> u64 {
-    if instance.dedicated.is_some() {
-        return limit_bytes;
+fn server_size(instance: Option<InstanceName>, is_singleton: bool, limit_bytes: u64) -> ServerSize {
+    match instance {
+        Some(name) if name.dedicated.is_some() => ServerSize::Instance { memory_bytes: limit_bytes },
+        Some(_) => ServerSize::of_shared_instance(limit_bytes, flynn_sirenia::variables::host_memory()),
+        None if is_singleton && var("SMALL_SERVER").as_deref() == Some("true") => ServerSize::Small,
+        None => ServerSize::Standard,
     }
-    let host = rustix::system::sysinfo();
-    flynn_postgres::memory_of_shared_instance(limit_bytes, host.totalram * u64::from(host.mem_unit))
 }
 
 /// Runs the pooler of one host for an instance.

@@ -51,6 +51,7 @@ pub(crate) struct Configuration<'a> {
     pub(crate) id: &'a PeerId,
     pub(crate) mode: &'a Mode,
     pub(crate) tunables: &'a BTreeMap<String, String>,
+    pub(crate) size: tunables::ServerSize,
     /// Lower bounds for a standby's settings.
     pub(crate) limits: &'a Limits,
     /// The archive's lower bound for `max_slot_wal_keep_size`.
@@ -123,6 +124,9 @@ impl Configuration<'_> {
         for (name, value) in FIXED_SETTINGS {
             set(name, value);
         }
+        for (name, value) in self.size.lock_settings(self.tunables) {
+            set(name, &value);
+        }
         for (name, value) in self.raised() {
             set(name, &value.to_string());
         }
@@ -142,7 +146,9 @@ impl Configuration<'_> {
         match self.mode {
             Mode::Primary { .. } => BTreeMap::new(),
             Mode::Standby { .. } => {
-                self.limits.above(tunables::effective(self.tunables).chain(FIXED_SETTINGS.iter().copied()))
+                let locks = self.size.lock_settings(self.tunables);
+                let locks = locks.iter().map(|(name, value)| (*name, value.as_str()));
+                self.limits.above(tunables::effective(self.tunables).chain(FIXED_SETTINGS.iter().copied()).chain(locks))
             }
         }
     }
@@ -234,8 +240,18 @@ mod tests {
         let listen = "0.0.0.0".parse().unwrap();
         let limits = Limits::read("max_connections setting:  400\n").unwrap();
         let (id, mode, tunables, limits) = (&id, &mode, &tunables, &limits);
-        Configuration { listen, port: 5432, id, mode, tunables, limits, slot_limit_bytes: 5 << 30, revision: 3 }
-            .postgresql_conf()
+        Configuration {
+            listen,
+            port: 5432,
+            id,
+            mode,
+            tunables,
+            size: tunables::ServerSize::Standard,
+            limits,
+            slot_limit_bytes: 5 << 30,
+            revision: 3,
+        }
+        .postgresql_conf()
     }
 
     fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {

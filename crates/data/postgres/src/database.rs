@@ -50,6 +50,11 @@ const BACKGROUND_SETTINGS: [(&str, &str); 7] = [
     ("idle_session_timeout", "0"),
     ("client_min_messages", "error"),
 ];
+/// After a promotion, writes wait while the next sync receives the current segment of the log again, from its beginning. Ending
+/// the segment sends its empty rest instead, which is less if the segment is more than half full.
+const END_HALF_FULL_SEGMENT: &str = "
+    SELECT pg_switch_wal() FROM pg_walfile_name_offset(pg_current_wal_insert_lsn())
+    WHERE file_offset > pg_size_bytes(current_setting('wal_segment_size')) / 2 AND EXISTS (TABLE pg_stat_replication)";
 /// How long a primary that is about to stop waits for its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Short, because a takeover polls about twenty times in a row while writes wait.
@@ -69,8 +74,7 @@ pub struct Settings {
     pub account: Option<Account>,
     /// From the cluster's authority. Without it, the server signs its own.
     pub certificate: Option<TlsCert>,
-    /// The memory by which an instance sizes its caches. The platform's own server has small ones.
-    pub memory_for_caches: Option<u64>,
+    pub size: tunables::ServerSize,
 }
 
 /// A PostgreSQL server as a database that [`flynn_sirenia::Peer`] drives.
@@ -337,6 +341,7 @@ impl Postgres {
             id: &self.id,
             mode,
             tunables: &state.tunables.data,
+            size: self.settings.size,
             limits,
             slot_limit_bytes: self.slot_limit_bytes.load(Ordering::Relaxed),
             revision: state.revision,
@@ -410,12 +415,15 @@ impl Postgres {
     async fn apply(&self, config: &Config) -> Result<(), PostgresError> {
         let mut state = self.lock_state().await;
         let mut desired = config.tunables.clone().unwrap_or_default();
-        tunables::remove_oversized_buffers(&mut desired.data, flynn_sirenia::variables::memory_limit());
-        for (name, value) in tunables::cache_sizes(self.settings.memory_for_caches) {
+        let oversized = tunables::remove_oversized_buffers(&mut desired.data, flynn_sirenia::variables::memory_limit());
+        for (name, value) in self.settings.size.tunables() {
             desired.data.entry(name).or_insert(value);
         }
         let tunables_changed = desired != state.tunables;
         if tunables_changed {
+            if let Some(value) = oversized {
+                warn!(value, "ignoring shared_buffers, which would fill this server's memory: using the default");
+            }
             for (name, value) in tunables::invalid(&desired.data) {
                 warn!(name, value, "ignoring an invalid tunable: using its default");
             }
@@ -492,12 +500,15 @@ impl flynn_sirenia::Database<WalPosition> for Postgres {
         self.accept_writes().await.map_err(|err| with_causes(&err))
     }
 
-    /// The server's last checkpoint then has little left to write.
+    /// The server's last checkpoint then has little left to write, and its successor has little log to send again.
     async fn prepare_to_stop(&self) {
         let checkpoint = async {
             let mut sql = self.sql().await?;
             if !sql.in_recovery().await? {
                 sql.execute("CHECKPOINT").await?;
+                if self.check_free_space().is_ok() {
+                    sql.execute(END_HALF_FULL_SEGMENT).await?;
+                }
             }
             self.admin_sessions.put(sql);
             Ok::<_, PostgresError>(())

@@ -67,5 +67,5 @@ pub use programs::{ProgramError, Programs};
 pub use quota::{InvalidQuota, Quotas};
 pub use server::ServerError;
 pub use sql::{Passwords, SqlError};
-pub use tunables::memory_of_shared_instance;
+pub use tunables::ServerSize;
 pub use volume_dir::VolumeDirError;

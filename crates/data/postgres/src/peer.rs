@@ -53,7 +53,7 @@ pub async fn run(mut config: PeerConfig, listener: TcpListener, shutdown: Cancel
     }
 
     let mut default_tunables = tunables::defaults();
-    default_tunables.data.extend(tunables::cache_sizes(database.settings.memory_for_caches));
+    default_tunables.data.extend(database.settings.size.tunables());
 
     let discovery = config.membership.discovery.clone();
     let has_data = database.has_data();

@@ -42,27 +42,67 @@ const TUNABLES: &[(&str, &str, Kind)] = &[
     ("log_min_duration_statement", "1h", TIME),
 ];
 
+/// The entries of each table of locks in a small server. A PostgreSQL with its own defaults has 6,400.
+const SMALL_SERVER_LOCKS: u64 = 8000;
+/// PostgreSQL refuses less.
+const MIN_LOCKS_PER_CONNECTION: u64 = 10;
+
 pub(crate) fn defaults() -> Tunables {
     let data = TUNABLES.iter().map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())).collect();
     Tunables { data, version: 0 }
 }
 
-/// Returns the memory by which a shared instance sizes its caches. Its automatic limit is at least 1 GB, which a small host cannot
-/// spare. A higher limit is either a quarter of the host, or the operator's choice.
-pub fn memory_of_shared_instance(limit_bytes: u64, host_bytes: u64) -> u64 {
-    if limit_bytes > MIN_AUTOMATIC_LIMIT { limit_bytes } else { limit_bytes.min(host_bytes / 4) }
+/// Decides how much memory a server takes, unless an operator has stored tunables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerSize {
+    /// The platform's server on a single host, where new apps get their databases from an instance.
+    Small,
+    /// The platform's server in any other cluster.
+    Standard,
+    /// An instance for apps, whose caches follow this memory.
+    Instance { memory_bytes: u64 },
 }
 
-/// Returns the defaults that differ for an instance with this much memory.
-pub(crate) fn cache_sizes(memory_bytes: Option<u64>) -> Vec<(String, String)> {
-    let Some(megabytes) = memory_bytes.map(|bytes| bytes >> 20) else { return Vec::new() };
-    let sizes = [("shared_buffers", megabytes / 4), ("effective_cache_size", megabytes / 2)];
-    sizes.map(|(name, size)| (name.to_owned(), format!("{size}MB"))).into()
+impl ServerSize {
+    /// The automatic limit of a shared instance is at least 1 GB, which a small host cannot spare. A higher limit is either a
+    /// quarter of the host, or the operator's choice.
+    pub fn of_shared_instance(limit_bytes: u64, host_bytes: u64) -> Self {
+        let memory_bytes =
+            if limit_bytes > MIN_AUTOMATIC_LIMIT { limit_bytes } else { limit_bytes.min(host_bytes / 4) };
+        Self::Instance { memory_bytes }
+    }
+
+    /// Returns the settings that size the tables of locks, which PostgreSQL multiplies by `max_connections`. They are not
+    /// tunables, so they are never stored, and end when a small server scales out.
+    pub(crate) fn lock_settings(self, desired: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
+        let connections = effective(desired).find(|(name, _)| *name == "max_connections");
+        let Some(connections) = connections.and_then(|(_, value)| value.parse().ok()).filter(|_| self == Self::Small)
+        else {
+            return Vec::new();
+        };
+
+        let locks = SMALL_SERVER_LOCKS.div_ceil(connections).max(MIN_LOCKS_PER_CONNECTION);
+        ["max_locks_per_transaction", "max_pred_locks_per_transaction"].map(|name| (name, locks.to_string())).into()
+    }
+
+    /// Returns the defaults that differ from [`defaults`].
+    pub(crate) fn tunables(self) -> Vec<(String, String)> {
+        match self {
+            Self::Small => vec![("shared_buffers".to_owned(), "16MB".to_owned())],
+            Self::Standard => Vec::new(),
+            Self::Instance { memory_bytes } => {
+                let megabytes = memory_bytes >> 20;
+                let sizes = [("shared_buffers", megabytes / 4), ("effective_cache_size", megabytes / 2)];
+                sizes.map(|(name, size)| (name.to_owned(), format!("{size}MB"))).into()
+            }
+        }
+    }
 }
 
-/// Tunables are stored for all peers, and may have the buffers of a larger host or of an earlier limit.
-pub(crate) fn remove_oversized_buffers(desired: &mut BTreeMap<String, String>, limit_bytes: u64) {
-    desired.retain(|name, value| name != "shared_buffers" || bytes(value) <= limit_bytes / 4 * 3);
+/// Tunables are stored for all peers, and may have the buffers of a larger host or of an earlier limit. Returns the removed value.
+pub(crate) fn remove_oversized_buffers(desired: &mut BTreeMap<String, String>, limit_bytes: u64) -> Option<String> {
+    let is_oversized = bytes(desired.get("shared_buffers")?) > limit_bytes / 4 * 3;
+    if is_oversized { desired.remove("shared_buffers") } else { None }
 }
 
 /// Returns the values to configure. An invalid value falls back to the default, because the server would reject the
@@ -112,8 +152,17 @@ mod tests {
         for (host_mb, limit_mb, buffers) in
             [(1024, 1024, "64MB"), (16_384, 4096, "1024MB"), (16_384, 512, "128MB"), (8192, 6144, "1536MB")]
         {
-            let sizes = cache_sizes(Some(memory_of_shared_instance(limit_mb << 20, host_mb << 20)));
+            let sizes = ServerSize::of_shared_instance(limit_mb << 20, host_mb << 20).tunables();
             assert_eq!(BTreeMap::from_iter(sizes)["shared_buffers"], buffers, "{limit_mb} of {host_mb} MB");
+        }
+    }
+
+    #[test]
+    fn a_small_server_keeps_its_locks_when_an_operator_changes_its_connections() {
+        for (connections, locks) in [("500", "16"), ("100", "80"), ("10000", "10"), ("0", "16")] {
+            let stored = BTreeMap::from([("max_connections".to_owned(), connections.to_owned())]);
+            assert_eq!(ServerSize::Small.lock_settings(&stored)[0].1, locks, "{connections}");
+            assert_eq!(ServerSize::Standard.lock_settings(&stored), []);
         }
     }
 

@@ -69,6 +69,8 @@ impl OldApp {
         // A router of an earlier release has trusted every private address. As after an update, its clients keep working, and
         // the status asks for a list.
         app_state.release.env.retain(|name, value| name != "PRIVATE_CLIENTS" || value != "none");
+        // The platform's server of an earlier release may have the databases of apps.
+        app_state.release.env.remove("SMALL_SERVER");
         // These describe the new cluster's hosts and images.
         let is_new = |name: &str| ["SINGLETON", "TELEMETRY_CLUSTER_ID"].contains(&name) || name.contains("_IMAGE_");
         let has_address = app_state.release.env.contains_key("DASHBOARD_ADDRESS");
@@ -234,7 +236,8 @@ mod tests {
     fn a_new_release_has_the_settings_of_the_old_one() {
         let env = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let mut app_state = AppState::default();
-        app_state.release.env = env(&[("SINGLETON", "false"), ("AUTH_KEY", "new"), ("ADDED", "since")]);
+        app_state.release.env =
+            env(&[("SINGLETON", "false"), ("AUTH_KEY", "new"), ("ADDED", "since"), ("SMALL_SERVER", "true")]);
         app_state.resources = vec![AppResource::planned(Provider { name: "postgres".into(), ..Provider::default() })];
         let old = env(&[("SINGLETON", "true"), ("AUTH_KEY", "old"), ("FLYNN_POSTGRES", "postgres"), ("X", "1")]);
         OldApp { id: "id".into(), env: old }.apply_to(&mut app_state);

@@ -107,7 +107,10 @@ impl Operator<'_> {
         self.run("flynn-host drain --undo host1");
         self.join(1);
         self.join(2);
+        let locks = "flynn -a controller pg psql -- -Atc 'SHOW max_locks_per_transaction'";
+        assert_eq!(self.run(locks).trim(), "16");
         self.run("flynn cluster scale-out");
+        assert_eq!(self.run(locks).trim(), "64", "a replicated server has the standard size");
         self.peers();
         let single = wait_until(CHANGE_TIMEOUT, "each file has two copies", || {
             let counts = self.platform.blobstore_request(&[], "/.well-known/single-copies/none").unwrap_or_default();

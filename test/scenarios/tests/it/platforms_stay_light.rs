@@ -1,18 +1,58 @@
-//! An idle platform starts few processes, and a follower loses no lines to the aggregator's small buffer.
+//! An idle platform does little work, and a follower loses no lines to the aggregator's small buffer.
 
-use std::time::Duration;
+use std::ops::RangeBounds;
+use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, ensure};
 use flynn_harness::{ClusterOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, LogBurst, Platform, User};
 
+use crate::databases::psql;
+use crate::users_push_code::Repository;
+
 /// Threads count too, because they also take a process id.
-const MAX_STARTS_PER_MINUTE: u32 = 66;
+const MAX_STARTS_PER_MINUTE: u32 = 30;
+/// The command lines of the two programs with the most timers, and how often each may wake up in a second.
+const DAEMON: &str = "^[^ ]*flynn-host daemon";
+const DATABASE_PEER: &str = "^/bin/flynn-system postgres$";
+const MAX_DAEMON_WAKEUPS: f64 = 55.0;
+const MAX_PEER_WAKEUPS: f64 = 22.0;
+/// The guard of the memory polls this often once a server has apps.
+const GUARD_WAKEUPS: f64 = 10.0;
+const WAKEUP_SAMPLE_DURATION: Duration = Duration::from_secs(3);
+/// A server of the standard size has 62 MB.
+const MAX_SHARED_MEMORY_MB: u32 = 35;
 const SAMPLE_DURATION: Duration = Duration::from_secs(20);
 /// Many more than the aggregator and all sockets hold together.
 const LINES: usize = 100_000;
 
+/// Counts how often the threads of a program go to sleep in a second, which other work on the machine hardly changes.
+fn wakeups_per_second(platform: &Platform, command_line: &str) -> anyhow::Result<f64> {
+    let script = format!("cat /proc/$(pgrep -nf '{command_line}')/task/*/status");
+    let count = || -> anyhow::Result<u32> {
+        let text = platform.cluster.host(0).output(["sh", "-c", &script])?;
+        let counts = text.lines().filter_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        Ok(counts.map(|count| count.trim().parse::<u32>()).sum::<Result<_, _>>()?)
+    };
+
+    let before = count()?;
+    let started_at = Instant::now();
+    std::thread::sleep(WAKEUP_SAMPLE_DURATION);
+    let wakeups = count()?.checked_sub(before).context("a thread has ended")?;
+    Ok(f64::from(wakeups) / started_at.elapsed().as_secs_f64())
+}
+
+fn wait_for_wakeups(platform: &Platform, command_line: &str, expected: &impl RangeBounds<f64>) -> f64 {
+    wait_until(CHANGE_TIMEOUT, &format!("{command_line} wakes up as often as expected"), || {
+        let rate = wakeups_per_second(platform, command_line)?;
+        ensure!(expected.contains(&rate), "it wakes up {rate:.0} times in a second");
+        Ok(rate)
+    })
+    .unwrap()
+}
+
 #[test]
-fn an_idle_platform_starts_few_processes() {
+fn an_idle_platform_starts_few_processes_and_rarely_wakes_up() {
     // The database checks its limits whenever the free space changes, which other tests would cause on a shared disk.
     let platform = Platform::up(ClusterOptions::with_empty_disk()).unwrap();
     // The host has its own range of process ids, from which the processes of its jobs get one too.
@@ -25,6 +65,17 @@ fn an_idle_platform_starts_few_processes() {
         if per_minute <= MAX_STARTS_PER_MINUTE { Ok(()) } else { Err(format!("{per_minute} starts in a minute")) }
     })
     .unwrap();
+    wait_for_wakeups(&platform, DAEMON, &(..MAX_DAEMON_WAKEUPS));
+    let without_apps = wait_for_wakeups(&platform, DATABASE_PEER, &(..MAX_PEER_WAKEUPS));
+
+    // This cluster has no engines, so the app's database is in the platform's server, whose guards must wake up for it.
+    let user = User::at(&platform).unwrap();
+    let shell = Repository::new(&platform, &user, "shop");
+    shell.run("flynn create shop; flynn resource add postgres");
+    wait_for_wakeups(&platform, DATABASE_PEER, &(without_apps + GUARD_WAKEUPS..));
+
+    let megabytes = psql(&shell, "shop", "SELECT setting FROM pg_settings WHERE name = 'shared_memory_size'");
+    assert!(megabytes.parse::<u32>().unwrap() <= MAX_SHARED_MEMORY_MB, "{megabytes} MB");
 }
 
 #[test]

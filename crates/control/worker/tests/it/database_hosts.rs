@@ -126,7 +126,7 @@ impl Machines {
                 password: PASSWORD.into(),
                 account: Account::of_server().expect("the account of the server"),
                 certificate: None,
-                memory_for_caches: None,
+                size: flynn_postgres::ServerSize::Standard,
             },
             quotas: flynn_postgres::Quotas::for_memory(1 << 30),
             membership: flynn_sirenia::Membership {

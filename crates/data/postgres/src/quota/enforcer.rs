@@ -29,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The same on a server that has only the platform's own databases, to which no limit applies.
 const PLATFORM_IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often such a server checks for a new database.
+const PLATFORM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOTABLE_BYTES: u64 = 8 << 20;
 const NOTABLE_PROCESSES: usize = 10;
 /// The owners are read again after this time, or sooner if a role has none.
@@ -72,16 +74,15 @@ impl Enforcer {
             let started_at = Instant::now();
             let free_bytes = self.free_bytes();
             let processes = self.memory.process_count();
-            if self.peer.snapshot().peer.role == Role::Primary
-                && let Err(err) = self.pass(None).await
-            {
-                debug!(err = with_causes(&err), "cannot check the limits of apps");
-            }
+            let has_no_apps = self.pass_if_primary().await && self.state.lock().await.has_only_platform;
 
+            if has_no_apps && !self.may_have_new_database() {
+                self.wait_without_apps(started_at).await;
+                continue;
+            }
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let has_only_platform = self.state.lock().await.has_only_platform;
-                if started_at.elapsed() >= if has_only_platform { PLATFORM_IDLE_INTERVAL } else { IDLE_INTERVAL }
+                if started_at.elapsed() >= IDLE_INTERVAL
                     || self.free_bytes().abs_diff(free_bytes) >= NOTABLE_BYTES
                     || self.memory.process_count().abs_diff(processes) >= NOTABLE_PROCESSES
                 {
@@ -89,6 +90,30 @@ impl Enforcer {
                 }
             }
         }
+    }
+
+    /// Returns whether a pass has succeeded.
+    async fn pass_if_primary(&self) -> bool {
+        if self.peer.snapshot().peer.role != Role::Primary {
+            return false;
+        }
+        let result = self.pass(None).await;
+        result.inspect_err(|err| debug!(err = with_causes(err), "cannot check the limits of apps")).is_ok()
+    }
+
+    async fn wait_without_apps(&self, last_pass: Instant) {
+        self.memory.set_has_apps(false);
+        while last_pass.elapsed() < PLATFORM_IDLE_INTERVAL && !self.may_have_new_database() {
+            tokio::time::sleep(PLATFORM_POLL_INTERVAL).await;
+        }
+        self.memory.set_has_apps(true);
+    }
+
+    /// A database has its folder some time before a pass can see it.
+    fn may_have_new_database(&self) -> bool {
+        let folders = self.database.volume_dir.database().join("base");
+        let age = folders.metadata().ok().and_then(|metadata| metadata.modified().ok()?.elapsed().ok());
+        age.is_none_or(|age| age < PLATFORM_IDLE_INTERVAL)
     }
 
     fn free_bytes(&self) -> u64 {

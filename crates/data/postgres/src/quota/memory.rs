@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -19,6 +20,8 @@ use crate::{Account, Lsn, Postgres};
 /// How long a limit that stopped a query stays in the reports.
 pub(super) const REPORT_PERIOD: Duration = Duration::from_secs(30);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// For a server that has only the platform's databases. The limit of each process holds regardless.
+const PLATFORM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A connection that uses less is never limited for the sake of others.
 const MIN_SHARE_BYTES: u64 = 16 << 20;
@@ -32,11 +35,15 @@ const CANCEL_PERCENT: u64 = 75;
 const BYTES_PER_PAGE_TABLE_BYTE: u64 = 512;
 
 /// Its thread ends when this is dropped.
-pub(super) struct MemoryGuard(Arc<Mutex<Observations>>);
+pub(super) struct MemoryGuard {
+    observations: Arc<Mutex<Observations>>,
+    thread: Thread,
+}
 
 #[derive(Default)]
 struct Observations {
     process_count: usize,
+    has_no_apps: bool,
     /// When a connection of each role was last limited.
     limited_at: BTreeMap<String, Instant>,
 }
@@ -60,21 +67,27 @@ impl MemoryGuard {
         let shared = Arc::downgrade(&observations);
         let account = database.settings.account;
         let database = Arc::downgrade(database);
-        std::thread::spawn(move || {
+        let watching = std::thread::spawn(move || {
             if let Some(Err(err)) = account.map(take_real_ids) {
                 warn!(%err, "cannot act as the server's user, which limiting the memory of queries may need");
             }
             watch(&database, &shared, quotas);
         });
-        Self(observations)
+        Self { observations, thread: watching.thread().clone() }
+    }
+
+    /// Without apps, the guard polls rarely while all queries are small.
+    pub(super) fn set_has_apps(&self, has_apps: bool) {
+        self.observations.lock().has_no_apps = !has_apps;
+        self.thread.unpark();
     }
 
     pub(super) fn process_count(&self) -> usize {
-        self.0.lock().process_count
+        self.observations.lock().process_count
     }
 
     pub(super) fn has_limited(&self, role: &str) -> bool {
-        self.0.lock().limited_at.contains_key(role)
+        self.observations.lock().limited_at.contains_key(role)
     }
 }
 
@@ -85,7 +98,7 @@ fn watch(database: &Weak<Postgres>, observations: &Weak<Mutex<Observations>>, qu
         if server != watcher.as_ref().map(|watcher| watcher.server) {
             watcher = server.map(|server| Watcher::new(server, quotas));
         }
-        std::thread::sleep(watcher.as_mut().map_or(IDLE_POLL_INTERVAL, |watcher| watcher.poll(&observations)));
+        std::thread::park_timeout(watcher.as_mut().map_or(IDLE_POLL_INTERVAL, |watcher| watcher.poll(&observations)));
     }
 }
 
@@ -143,7 +156,13 @@ impl Watcher {
         let mut observations = observations.lock();
         observations.process_count = processes.len();
         observations.limited_at.retain(|_, at| at.elapsed() < REPORT_PERIOD);
-        if is_busy { BUSY_POLL_INTERVAL } else { IDLE_POLL_INTERVAL }
+        if is_busy {
+            BUSY_POLL_INTERVAL
+        } else if observations.has_no_apps && !has_large_query {
+            PLATFORM_POLL_INTERVAL
+        } else {
+            IDLE_POLL_INTERVAL
+        }
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn run_peer(job: PeerJob) {
         password: ADMIN_PASSWORD.into(),
         account: Account::of_server().unwrap(),
         certificate: None,
-        memory_for_caches: None,
+        size: flynn_postgres::ServerSize::Standard,
     };
     let config = PeerConfig { settings, quotas: Quotas::from_vars(&|_| None).unwrap(), membership: job.membership };
     flynn_postgres::run(config, job.listener, job.shutdown).await.unwrap();

@@ -34,7 +34,7 @@ async fn database(last: u8) -> TestDatabase {
     open_to_all(volume.path());
     let settings = Settings {
         certificate: None,
-        memory_for_caches: None,
+        size: flynn_postgres::ServerSize::Standard,
         volume: volume.path().join("data"),
         listen: address(last).into(),
         port: 5432,
@@ -182,4 +182,24 @@ async fn a_standby_refuses_a_different_peer_at_the_upstreams_address() {
     let config = Config { role: Role::Async, upstream: Some(dead_peer), state: Some(alone), ..Config::default() };
     let refused = standby.database.configure(&config).await.unwrap_err();
     assert_eq!(refused, "the peer at the upstream's address is \"peer1\" instead of gone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_that_is_about_to_stop_leaves_less_than_half_a_segment_to_send_again() {
+    let (primary, sync) = (database(1).await, database(2).await);
+    let first = state(1, "0/00000000", false);
+    configure(&primary, &primary_config(&first)).await;
+    configure(&sync, &sync_config(&first)).await;
+    open(&primary, &primary_config(&first)).await;
+    let mut client = PgConnection::connect_with(&options(1)).await.unwrap();
+    client.execute("SELECT pg_switch_wal()").await.unwrap();
+
+    // Each round writes 5 MB into a segment of 16 MB.
+    for expected_mb in [5, 0] {
+        client.execute("SELECT pg_logical_emit_message(true, 'test', repeat('x', 5 << 20))").await.unwrap();
+        primary.database.prepare_to_stop().await;
+
+        let offset = "SELECT file_offset >> 20 FROM pg_walfile_name_offset(pg_current_wal_insert_lsn())";
+        assert_eq!(sqlx::query_scalar::<_, i32>(offset).fetch_one(&mut client).await.unwrap(), expected_mb);
+    }
 }

@@ -103,7 +103,7 @@ impl Cluster {
         let volume = self.volume(number);
         let settings = Settings {
             certificate: None,
-            memory_for_caches: None,
+            size: flynn_postgres::ServerSize::Standard,
             volume: volume.clone(),
             listen: ip,
             port: 5432,
