@@ -59,7 +59,7 @@ pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<
             format!("{:.1} MB, {:.2} % of a core", row.memory, row.ticks * percent_of_a_tick / f64::from(MINUTES));
         table.note(&format!("idle: {name} ({})", row.count), &text, "-");
     }
-    table.bound_median("idle platform, MB PSS", &memory, 120.0);
+    table.bound_median("idle platform, MB PSS", &memory, 135.0);
     let files: f64 = last.values().map(|process| process.file_pss / 1024.0).sum();
     table.note("of that, cached programs and libraries, MB", &format!("{files:.1}"), "-");
     table.bound_median("idle platform, % of a core", &cpu, 1.0);

@@ -22,7 +22,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let mut last = None;
     for _ in 0..CLUSTERS.min(rounds) {
         drop(last.take());
-        let platform = Platform::hosts(ClusterOptions::default())?;
+        let platform = Platform::hosts_with_engines(ClusterOptions::default(), &["postgres-17"])?;
         let started_at = Instant::now();
         platform.bootstrap()?;
         platform.wait_until_healthy(CHANGE_TIMEOUT)?;
@@ -32,9 +32,23 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let platform = last.context("at least one round")?;
     table.bound_median("bootstrap of one node to healthy, s", &bootstraps, 15.0);
     idle::measure(&platform, table)?;
+    idle_with_app(&platform, table)?;
     scale(&platform, rounds, table)?;
     deploy(&platform, rounds, table)?;
     platform.cluster.down()
+}
+
+fn idle_with_app(platform: &Platform, table: &mut Table) -> anyhow::Result<()> {
+    platform.start_shop(&Platform::image("slugrunner")?, 1)?;
+    platform.curl("POST", "/providers/postgres/resources", &json!({ "apps": ["shop"] }))?;
+
+    let usage = idle::usage(platform)?;
+    for (name, [memory, cpu]) in &usage {
+        table.note(&format!("idle: with an app, {name}"), &format!("{memory:.1} MB, {cpu:.2} % of a core"), "-");
+    }
+    let memory = usage.values().map(|[memory, _]| memory).sum();
+    table.bound("idle platform with a static site and its database, MB PSS", memory, 190.0);
+    Ok(())
 }
 
 fn app(platform: &Platform, name: &str) -> anyhow::Result<(App, Release)> {

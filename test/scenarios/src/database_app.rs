@@ -185,6 +185,21 @@ impl<'a> DatabaseApp<'a> {
         Ok(pauses)
     }
 
+    /// Returns how many errors the pool's clients see during `change`.
+    pub fn count_pool_errors(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<usize> {
+        let since = now();
+        self.check_writes_across(change)?;
+
+        let mut count = 0;
+        for host in self.platform.cluster.hosts() {
+            let answer = ask_job(host, &format!("/disturbances/{since}"))?;
+            ensure!(!answer.contains("has exited"), "a job has restarted, and has forgotten its errors");
+            let disturbances: Vec<String> = serde_json::from_str(&answer)?;
+            count += disturbances.iter().filter(|text| text.starts_with("pool: ")).count();
+        }
+        Ok(count)
+    }
+
     fn check_writes_without(
         &self,
         struck_host: Option<&str>,

@@ -52,6 +52,8 @@ fn add_resource(platform: &Platform, engine: &Engine) -> anyhow::Result<(Resourc
 fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let user = User::at(platform)?;
     let app = DatabaseApp::start(platform, &user)?;
+    count_pool_errors(&app, rounds, table)?;
+
     for (fault, what, goal) in [(Fault::Drain, "drain", 0.5), (Fault::PowerCut, "loss", 5.0)] {
         for provider in PROVIDERS {
             let (mut pauses, mut task_pauses) = (Series::default(), Series::default());
@@ -70,5 +72,20 @@ fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyh
             }
         }
     }
+    Ok(())
+}
+
+/// A new release replaces the peers of an instance as an update does.
+fn count_pool_errors(app: &DatabaseApp<'_>, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let mut errors = 0;
+    for round in 0..rounds {
+        errors += app.count_pool_errors(|| app.strike(Fault::Drain, "postgres").map(drop))?;
+        app.wait_until_whole()?;
+
+        let new_release = format!("flynn -a {} env set NOTE={round}", app.instances["postgres"]);
+        errors += app.count_pool_errors(|| app.run(&new_release).map(drop))?;
+    }
+
+    table.bound("errors on the pool in drains and new releases of its server", errors as f64, 0.0);
     Ok(())
 }

@@ -9,6 +9,10 @@ use crate::table::Series;
 
 /// Connections at once.
 const CONNECTIONS: &str = "64";
+/// The requests per second of a steady load, which leave each proxy idle for more than half of the time on a slow core.
+pub(super) const STEADY_RATE: u32 = 5000;
+/// h2load sends at most every 10 ms, so each of these connections gets one request at a time.
+const STEADY_CONNECTIONS: u32 = STEADY_RATE / 100;
 /// Streams at once on each HTTP/2 connection, of which there are fewer.
 const HTTP2: [&str; 4] = ["-c", "16", "-m", "16"];
 
@@ -18,6 +22,10 @@ pub(crate) enum Load {
     /// A handshake and a connection for each request.
     NewConnections,
     Http2,
+    /// [`STEADY_RATE`] on kept connections.
+    Steady {
+        is_http2: bool,
+    },
 }
 
 /// The results of one run.
@@ -31,6 +39,15 @@ pub(crate) struct Run {
 }
 
 impl Load {
+    /// Returns the same requests at a fixed rate, unless each has a connection of its own.
+    pub(super) fn steady(self) -> Option<Self> {
+        match self {
+            Self::KeepAlive => Some(Self::Steady { is_http2: false }),
+            Self::Http2 => Some(Self::Steady { is_http2: true }),
+            Self::NewConnections | Self::Steady { .. } => None,
+        }
+    }
+
     /// Loads an address for this many seconds, and looks at the processor time of `processes`.
     pub(crate) fn run(self, url: &str, processes: &[u32], seconds: u32, dir: &Path) -> anyhow::Result<Run> {
         let cpu_time = || processes.iter().copied().map(cpu_seconds).sum::<anyhow::Result<f64>>();
@@ -38,7 +55,8 @@ impl Load {
         let (mut run, count) = match self {
             Self::KeepAlive => wrk(url, seconds, &[])?,
             Self::NewConnections => wrk(url, seconds, &["-H", "Connection: close"])?,
-            Self::Http2 => h2load(url, seconds, dir)?,
+            Self::Http2 => h2load(url, seconds, dir, &HTTP2)?,
+            Self::Steady { is_http2 } => steady_load(url, seconds, dir, is_http2)?,
         };
         run.cpu_us = (cpu_time()? - before) * 1e6 / count;
         Ok(run)
@@ -93,14 +111,28 @@ fn milliseconds(text: &str) -> Option<f64> {
     None
 }
 
-fn h2load(url: &str, seconds: u32, dir: &Path) -> anyhow::Result<(Run, f64)> {
+fn steady_load(url: &str, seconds: u32, dir: &Path, is_http2: bool) -> anyhow::Result<(Run, f64)> {
+    let clients = format!("--clients={STEADY_CONNECTIONS}");
+    let rate = format!("--rps={}", STEADY_RATE / STEADY_CONNECTIONS);
+    let protocol = if is_http2 { "--max-concurrent-streams=16" } else { "--h1" };
+
+    let (run, count) = h2load(url, seconds, dir, &[&clients, &rate, protocol])?;
+    ensure!(
+        run.per_second > 0.9 * f64::from(STEADY_RATE),
+        "{url} has served only {} requests per second",
+        run.per_second
+    );
+    Ok((run, count))
+}
+
+fn h2load(url: &str, seconds: u32, dir: &Path, options: &[&str]) -> anyhow::Result<(Run, f64)> {
     let times = dir.join("h2load");
     let _ = std::fs::remove_file(&times); // h2load appends
     let text = output(
         Command::new("h2load")
             .args(["-t1", "--warm-up-time", "0", "-D", &seconds.to_string(), "--log-file"])
             .arg(&times)
-            .args(HTTP2)
+            .args(options)
             .arg(url),
     )?;
     let failed = parse_h2load(&text).with_context(|| format!("h2load says something unknown: {text}"))?;

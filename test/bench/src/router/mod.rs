@@ -1,6 +1,7 @@
 //! Compares the router with nginx and HAProxy from Debian: as many workers, the same headers, the same backend, in turns.
 //!
-//! Every case prints requests per second, the 50th and 99th percentile and processor time per request.
+//! Every case prints the highest rate. Processor time and latency are compared at a fixed rate, where all proxies do the
+//! same work.
 
 mod changes;
 mod cores;
@@ -11,13 +12,14 @@ mod thousands;
 
 use anyhow::ensure;
 use cores::Cores;
-use load::{Load, Run};
+use load::{Load, Run, STEADY_RATE};
 use testbed::{Proxy, Testbed};
 
 use crate::table::{Series, Table};
 
-/// Seconds of each run.
+/// Seconds of each run at the highest rate, and at a fixed rate.
 const SECONDS: u32 = 2;
+const STEADY_SECONDS: u32 = 10;
 
 /// Name, load and target.
 type Case = (&'static str, Load, Target);
@@ -77,17 +79,37 @@ fn compare(cases: &[Case], workers: usize, rounds: usize, table: &mut Table) -> 
     }
 
     for (name, load, target) in cases {
-        let mut results: Vec<Results> = testbed.proxies.iter().map(|_| Results::default()).collect();
-        for round in 0..rounds {
-            // Each round begins with another proxy.
-            for (index, proxy) in testbed.proxies.iter().enumerate().cycle().skip(round).take(testbed.proxies.len()) {
-                let url = proxy.url(target.tls, target.path);
-                results[index].push(&load.run(&url, &proxy.processes(), SECONDS, &testbed.dir)?)?;
+        let fastest = run_rounds(&testbed, *load, target, rounds, SECONDS)?;
+        report(table, name, &testbed.proxies, &fastest);
+
+        match load.steady() {
+            Some(load) => {
+                let steady = run_rounds(&testbed, load, target, rounds, STEADY_SECONDS)?;
+                report_costs(table, &format!("{name}, {STEADY_RATE} per second"), &testbed.proxies, &steady);
             }
+            None => report_costs(table, name, &testbed.proxies, &fastest),
         }
-        report(table, name, &testbed.proxies, &results);
     }
     Ok(())
+}
+
+/// Returns the results of each proxy.
+fn run_rounds(
+    testbed: &Testbed,
+    load: Load,
+    target: &Target,
+    rounds: usize,
+    seconds: u32,
+) -> anyhow::Result<Vec<Results>> {
+    let mut results: Vec<Results> = testbed.proxies.iter().map(|_| Results::default()).collect();
+    for round in 0..rounds {
+        // Each round begins with another proxy.
+        for (index, proxy) in testbed.proxies.iter().enumerate().cycle().skip(round).take(testbed.proxies.len()) {
+            let url = proxy.url(target.tls, target.path);
+            results[index].push(&load.run(&url, &proxy.processes(), seconds, &testbed.dir)?)?;
+        }
+    }
+    Ok(results)
 }
 
 #[derive(Default)]
@@ -119,8 +141,21 @@ fn report(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results])
     for (proxy, theirs) in proxies.iter().zip(others) {
         let goal = Some(if proxy.name == "nginx" { 1.2 } else { 1.0 });
         table.compare_rate(&format!("{name}: requests per second"), &ours.rate, proxy.name, &theirs.rate, goal);
-        table.compare(&format!("{name}: p99, ms"), &ours.p99, proxy.name, &theirs.p99, 1.0);
         let theirs = format!("{} {}", proxy.name, theirs.latencies());
         table.note(&format!("{name}: p50 / p99, CPU per request"), &ours.latencies(), &theirs);
     }
+}
+
+/// Compares each figure with that of the peer that is better at it. Ours is the last proxy.
+fn report_costs(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results]) {
+    let Some((ours, others)) = results.split_last() else { return };
+    let mut compare = |what: &str, figure: fn(&Results) -> &Series, limit: f64| {
+        let peers = proxies.iter().zip(others.iter().map(figure));
+        if let Some((proxy, best)) = peers.min_by(|(_, one), (_, other)| one.median().total_cmp(&other.median())) {
+            table.compare(&format!("{name}: {what}"), figure(ours), proxy.name, best, limit);
+        }
+    };
+
+    compare("CPU time of a request, µs", |results| &results.cpu, 0.95);
+    compare("p99, ms", |results| &results.p99, 1.0);
 }
