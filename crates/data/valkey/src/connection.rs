@@ -89,14 +89,19 @@ impl Info {
 
     /// Returns the offset that the downstream has acknowledged, if it is connected and has its copy.
     pub(crate) fn downstream_offset(&self) -> Option<u64> {
-        // An app that takes a dump is listed too, but is not allowed to announce a port.
-        let prefix = format!(",port={},state=online,offset=", crate::PORT);
-        self.0.lines().filter_map(|line| line.split_once(&prefix)?.1.split(',').next()?.parse().ok()).max()
+        self.downstream().map(|(offset, _)| offset)
     }
 
     pub(crate) fn downstream_ip(&self) -> Option<std::net::IpAddr> {
-        let suffix = format!(",port={},state=online,", crate::PORT);
-        self.0.lines().find_map(|line| line.split_once(&suffix)?.0.split_once(":ip=")?.1.parse().ok())
+        self.downstream()?.1.parse().ok()
+    }
+
+    /// Returns the downstream's offset and address from a line like `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`.
+    fn downstream(&self) -> Option<(u64, &str)> {
+        // An app that takes a dump is listed too, but is not allowed to announce a port.
+        let middle = format!(",port={},state=online,offset=", crate::PORT);
+        let replicas = self.0.lines().filter_map(|line| line.split_once(":ip=")?.1.split_once(&middle));
+        replicas.filter_map(|(ip, rest)| Some((rest.split(',').next()?.parse().ok()?, ip))).max()
     }
 
     /// Whether this replica has applied everything that its primary had written at the time of that report.

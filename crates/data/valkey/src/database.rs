@@ -171,7 +171,7 @@ impl Valkey {
         self.process.spawn(User::SERVER.command("valkey-server").arg(file)).map_err(ValkeyError::Spawn)
     }
 
-    /// On SIGTERM, the server pauses writes and waits until its replicas have them all.
+    /// On SIGTERM, the server pauses writes and waits until its replicas have them all, unless the hand-over has done that.
     async fn stop(&self) {
         let mode = self.mode.send_replace(Mode::Unassigned);
         if self.process.is_ready()

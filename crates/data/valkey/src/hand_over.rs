@@ -1,7 +1,7 @@
 //! Lets a primary exit as soon as its sync has all writes.
 //!
 //! The server's own shutdown waits for the sync's next acknowledgement, which comes only once a second. So the peer holds the
-//! writes and asks the sync itself. Unless the sync has them all, the shutdown waits as usual.
+//! writes and asks the sync itself. If the sync still lacks writes after a second, the shutdown waits as usual.
 
 use std::time::Duration;
 
@@ -27,14 +27,21 @@ impl Valkey {
     }
 
     async fn allow_immediate_shutdown(&self, server: &mut Connection) -> Result<(), ValkeyError> {
-        let Some(ip) = server.info().await?.downstream_ip() else { return Ok(()) };
-        let mut sync = Connection::open((ip, PORT).into(), ADMIN_USER, self.settings.admin_password.expose()).await?;
-
+        // The hold comes first, because a sync that does not answer would never get further writes.
         self.hold_writes(server).await?;
         let own = server.info().await?;
+        let Some(ip) = own.downstream_ip() else { return Ok(()) };
+
+        let mut sync = Connection::open((ip, PORT).into(), ADMIN_USER, self.settings.admin_password.expose()).await?;
         while !sync.info().await?.has_received_all_of(&own) {
             sleep(POLL_INTERVAL).await;
         }
+
+        // Only the acknowledgement answers `WAIT` and `WAITAOF`.
+        if server.call(&["CLIENT", "LIST", "TYPE", "normal"]).await?.contains(" cmd=wait") {
+            return Ok(());
+        }
+        info!("the sync has all writes, although the server may report it as lagging");
         server.set("shutdown-timeout", "0").await
     }
 }
