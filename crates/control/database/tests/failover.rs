@@ -174,6 +174,7 @@ async fn a_task_waits_for_the_connection_that_is_about_to_return() {
     let pool = pool(database.options(), "reuse-test");
     let mut first = acquire(&pool).await.unwrap();
 
+    // The second caller is polled again only after the return, so a slow machine cannot end its wait early.
     let mut second = acquire(&pool);
     assert!(futures_util::FutureExt::now_or_never(&mut second).is_none());
     first.return_to_pool().await;

@@ -44,8 +44,9 @@ const TUNABLES: &[(&str, &str, Kind)] = &[
 
 /// The entries of each table of locks in a small server. A PostgreSQL with its own defaults has 6,400.
 const SMALL_SERVER_LOCKS: u64 = 8000;
-/// PostgreSQL refuses less.
+/// PostgreSQL's minimum and its default.
 const MIN_LOCKS_PER_CONNECTION: u64 = 10;
+const MAX_LOCKS_PER_CONNECTION: u64 = 64;
 
 pub(crate) fn defaults() -> Tunables {
     let data = TUNABLES.iter().map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())).collect();
@@ -75,14 +76,19 @@ impl ServerSize {
     /// Returns the settings that size the tables of locks, which PostgreSQL multiplies by `max_connections`. They are not
     /// tunables, so they are never stored, and end when a small server scales out.
     pub(crate) fn lock_settings(self, desired: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
-        let connections = effective(desired).find(|(name, _)| *name == "max_connections");
-        let Some(connections) = connections.and_then(|(_, value)| value.parse().ok()).filter(|_| self == Self::Small)
-        else {
+        if self != Self::Small {
             return Vec::new();
-        };
+        }
+        let setting = effective(desired).find(|(name, _)| *name == "max_connections");
+        let connections = setting.and_then(|(_, value)| value.parse().ok()).unwrap_or(1);
 
-        let locks = SMALL_SERVER_LOCKS.div_ceil(connections).max(MIN_LOCKS_PER_CONNECTION);
-        ["max_locks_per_transaction", "max_pred_locks_per_transaction"].map(|name| (name, locks.to_string())).into()
+        let locks = SMALL_SERVER_LOCKS.div_ceil(connections).clamp(MIN_LOCKS_PER_CONNECTION, MAX_LOCKS_PER_CONNECTION);
+        vec![
+            ("max_locks_per_transaction", locks.to_string()),
+            ("max_pred_locks_per_transaction", locks.to_string()),
+            // This default would shrink too, and serializable transactions would lock whole tables sooner.
+            ("max_pred_locks_per_relation", "31".to_owned()),
+        ]
     }
 
     /// Returns the defaults that differ from [`defaults`].
@@ -159,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_small_server_keeps_its_locks_when_an_operator_changes_its_connections() {
-        for (connections, locks) in [("500", "16"), ("100", "80"), ("10000", "10"), ("0", "16")] {
+        for (connections, locks) in [("500", "16"), ("200", "40"), ("20", "64"), ("10000", "10"), ("0", "16")] {
             let stored = BTreeMap::from([("max_connections".to_owned(), connections.to_owned())]);
             assert_eq!(ServerSize::Small.lock_settings(&stored)[0].1, locks, "{connections}");
             assert_eq!(ServerSize::Standard.lock_settings(&stored), []);

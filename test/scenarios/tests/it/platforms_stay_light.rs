@@ -17,8 +17,8 @@ const DAEMON: &str = "^[^ ]*flynn-host daemon";
 const DATABASE_PEER: &str = "^/bin/flynn-system postgres$";
 const MAX_DAEMON_WAKEUPS: f64 = 55.0;
 const MAX_PEER_WAKEUPS: f64 = 22.0;
-/// The guard of the memory polls this often once a server has apps.
-const GUARD_WAKEUPS: f64 = 10.0;
+/// The guards of a server with apps poll twelve more times in a second. Half of that leaves room for noise.
+const GUARD_WAKEUPS: f64 = 6.0;
 const WAKEUP_SAMPLE_DURATION: Duration = Duration::from_secs(3);
 /// A server of the standard size has 62 MB.
 const MAX_SHARED_MEMORY_MB: u32 = 35;
@@ -53,7 +53,7 @@ fn wait_for_wakeups(platform: &Platform, command_line: &str, expected: &impl Ran
 
 #[test]
 fn an_idle_platform_starts_few_processes_and_rarely_wakes_up() {
-    // The database checks its limits whenever the free space changes, which other tests would cause on a shared disk.
+    // A new server checks its limits whenever the free space changes, which other tests would cause on a shared disk.
     let platform = Platform::up(ClusterOptions::with_empty_disk()).unwrap();
     // The host has its own range of process ids, from which the processes of its jobs get one too.
     let next_id = || platform.cluster.host(0).output(["sh", "-c", "echo $$"]).unwrap().trim().parse::<u32>().unwrap();

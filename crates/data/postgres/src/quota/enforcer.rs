@@ -102,11 +102,11 @@ impl Enforcer {
     }
 
     async fn wait_without_apps(&self, last_pass: Instant) {
-        self.memory.set_has_apps(false);
+        self.memory.set_slow_polling(true);
         while last_pass.elapsed() < PLATFORM_IDLE_INTERVAL && !self.may_have_new_database() {
             tokio::time::sleep(PLATFORM_POLL_INTERVAL).await;
         }
-        self.memory.set_has_apps(true);
+        self.memory.set_slow_polling(false);
     }
 
     /// A database has its folder some time before a pass can see it.

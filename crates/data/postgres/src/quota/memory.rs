@@ -43,7 +43,7 @@ pub(super) struct MemoryGuard {
 #[derive(Default)]
 struct Observations {
     process_count: usize,
-    has_no_apps: bool,
+    polls_slowly: bool,
     /// When a connection of each role was last limited.
     limited_at: BTreeMap<String, Instant>,
 }
@@ -76,9 +76,9 @@ impl MemoryGuard {
         Self { observations, thread: watching.thread().clone() }
     }
 
-    /// Without apps, the guard polls rarely while all queries are small.
-    pub(super) fn set_has_apps(&self, has_apps: bool) {
-        self.observations.lock().has_no_apps = !has_apps;
+    /// Slow polling is for a server without apps, and applies only while all queries are small.
+    pub(super) fn set_slow_polling(&self, polls_slowly: bool) {
+        self.observations.lock().polls_slowly = polls_slowly;
         self.thread.unpark();
     }
 
@@ -158,7 +158,7 @@ impl Watcher {
         observations.limited_at.retain(|_, at| at.elapsed() < REPORT_PERIOD);
         if is_busy {
             BUSY_POLL_INTERVAL
-        } else if observations.has_no_apps && !has_large_query {
+        } else if observations.polls_slowly && !has_large_query {
             PLATFORM_POLL_INTERVAL
         } else {
             IDLE_POLL_INTERVAL
