@@ -13,7 +13,7 @@ use rustix::process::{Gid, Pid, Resource, Rlimit, Signal, Uid, kill_process, prl
 use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
 use tracing::warn;
 
-use super::processes::{ProcessReader, read_proc};
+use super::processes::{Process, ProcessReader, read_proc};
 use super::{Quotas, plan};
 use crate::{Account, Lsn, Postgres};
 
@@ -23,6 +23,8 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// For a server that has only the platform's databases. The limit of each process holds regardless.
 const PLATFORM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A few queries together fill about this much new memory in a millisecond.
+const FILLED_BYTES_PER_MILLISECOND: u64 = 4 << 20;
 /// A connection that uses less is never limited for the sake of others.
 const MIN_SHARE_BYTES: u64 = 16 << 20;
 /// The share of the memory beside the shared buffers that all processes may allocate. The rest covers their growth between
@@ -31,8 +33,8 @@ const ALLOCATION_PERCENT: u64 = 65;
 /// A lower limit does not keep a process from filling memory that it has allocated already. Above this share of resident
 /// memory, the queries of limited processes are therefore cancelled.
 const CANCEL_PERCENT: u64 = 75;
-/// An entry of eight bytes maps a page of 4 KiB.
-const BYTES_PER_PAGE_TABLE_BYTE: u64 = 512;
+/// Page tables cost more to measure than other memory, and grow by only 2 MB for each gigabyte that a process touches.
+const PAGE_TABLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Its thread ends when this is dropped.
 pub(super) struct MemoryGuard {
@@ -55,10 +57,28 @@ struct Watcher {
     quotas: Quotas,
     /// The memory that is left beside the shared buffers.
     available_bytes: u64,
-    /// The kernel needs this much for each process that has touched all shared buffers.
-    page_table_bytes: u64,
+    page_tables: PageTables,
     /// The processes whose limit is lowered.
     limited: BTreeSet<i32>,
+}
+
+/// The kernel's memory for mapping the pages of all processes. It counts towards the job's limit, and is large when many
+/// connections have read large shared buffers.
+#[derive(Default)]
+struct PageTables {
+    bytes: u64,
+    measured_at: Option<Instant>,
+}
+
+impl PageTables {
+    /// Measures only while a process is large enough to be limited, because the size decides nothing before that.
+    fn refresh(&mut self, processes: &[Process]) {
+        let is_outdated = self.measured_at.is_none_or(|at| at.elapsed() >= PAGE_TABLE_INTERVAL);
+        if is_outdated && processes.iter().any(|process| process.allocated_bytes > MIN_SHARE_BYTES) {
+            self.bytes = processes.iter().filter_map(Process::page_table_bytes).sum();
+            self.measured_at = Some(Instant::now());
+        }
+    }
 }
 
 impl MemoryGuard {
@@ -118,17 +138,15 @@ impl Watcher {
             set_limit(process.pid, quotas.query_memory_bytes);
         }
 
-        let shared_bytes = shared_memory_bytes(server);
-        let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_bytes);
-        let page_table_bytes = shared_bytes / BYTES_PER_PAGE_TABLE_BYTE;
-        Self { reader, server, quotas, available_bytes, page_table_bytes, limited: BTreeSet::new() }
+        let available_bytes = quotas.server_memory_bytes.saturating_sub(shared_memory_bytes(server));
+        Self { reader, server, quotas, available_bytes, page_tables: PageTables::default(), limited: BTreeSet::new() }
     }
 
     /// Adjusts the limits, and returns the time until the next poll.
     fn poll(&mut self, observations: &Mutex<Observations>) -> Duration {
         let processes = self.reader.children(self.server);
-        let page_table_bytes = self.page_table_bytes * processes.len() as u64;
-        let available_bytes = self.available_bytes.saturating_sub(parallel_memory_bytes() + page_table_bytes);
+        self.page_tables.refresh(&processes);
+        let available_bytes = self.available_bytes.saturating_sub(parallel_memory_bytes() + self.page_tables.bytes);
         let budget = available_bytes / 100 * ALLOCATION_PERCENT;
         let allocations: Vec<_> = processes.iter().map(|process| process.allocated_bytes).collect();
         let has_large_query = allocations.iter().any(|bytes| *bytes > 2 * MIN_SHARE_BYTES);
@@ -161,9 +179,14 @@ impl Watcher {
         } else if observations.polls_slowly && !has_large_query {
             PLATFORM_POLL_INTERVAL
         } else {
-            IDLE_POLL_INTERVAL
+            interval_for(available_bytes.saturating_sub(resident))
         }
     }
+}
+
+/// Returns an interval in which new queries cannot fill the free memory. Large buffers or many connections may leave little.
+fn interval_for(free_bytes: u64) -> Duration {
+    Duration::from_millis(free_bytes / FILLED_BYTES_PER_MILLISECOND).clamp(BUSY_POLL_INTERVAL, IDLE_POLL_INTERVAL)
 }
 
 /// Changes only the soft limit, because raising a hard one needs a capability.
@@ -204,5 +227,16 @@ fn role_of(pid: Pid) -> Option<String> {
         ["parallel", "worker", "for", "PID", leader, ..] => role_of(Pid::from_raw(leader.parse().ok()?)?),
         [role, _, client, ..] if client.ends_with(')') && role != "walsender" => Some(role.to_owned()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_with_little_free_memory_is_measured_more_often() {
+        let intervals = [0, 80, 200, 700].map(|megabytes| interval_for(megabytes << 20).as_millis());
+        assert_eq!(intervals, [10, 20, 50, 100]);
     }
 }

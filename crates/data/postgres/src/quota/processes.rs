@@ -15,6 +15,16 @@ pub(super) struct Process {
     pub(super) resident_bytes: u64,
 }
 
+impl Process {
+    /// Returns `None` if the process has exited.
+    pub(super) fn page_table_bytes(&self) -> Option<u64> {
+        let status = read_proc(self.pid, "status");
+        let field = status.lines().find_map(|line| line.strip_prefix("VmPTE:"))?;
+        let kilobytes: u64 = field.strip_suffix("kB")?.trim().parse().ok()?;
+        Some(kilobytes << 10)
+    }
+}
+
 #[derive(Default)]
 pub(super) struct ProcessReader {
     /// By process id. Reading fails once the process has exited, even if its id is used again.
@@ -57,4 +67,21 @@ fn read_statm(id: i32, file: &File) -> Option<Process> {
 
 pub(super) fn read_proc(pid: Pid, file: &str) -> String {
     read_to_string(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_tables_grow_with_the_memory_that_a_process_touches() {
+        let process = Process { pid: rustix::process::getpid(), allocated_bytes: 0, resident_bytes: 0 };
+        let before = process.page_table_bytes().unwrap();
+
+        let _touched = std::hint::black_box(vec![1_u8; 128 << 20]);
+
+        // An entry of eight bytes maps a page of 4 KiB, which makes 256 KiB here.
+        let growth = process.page_table_bytes().unwrap() - before;
+        assert!((200 << 10..1 << 20).contains(&growth), "{growth}");
+    }
 }

@@ -8,6 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection};
 
+use crate::cluster::wait_for_setting;
 use crate::rig::{Cluster, Node, wait_timeout};
 
 const MB: u64 = 1 << 20;
@@ -128,6 +129,32 @@ async fn a_query_that_needs_too_much_memory_fails_alone() {
 
     assert!(err.to_string().contains("out of memory"), "{err}");
     connection.execute(SMALL_INSERT).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_connections_beside_large_buffers_leave_the_free_memory_to_a_query() {
+    let mut cluster = Cluster::new().await;
+    cluster.quotas.server_memory_bytes = 4096 * MB;
+    cluster.quotas.app_connections = 120;
+    let node = cluster.start(1, 1, true).await;
+    let app = App::new(&node, "shop").await;
+
+    // If every connection had read all of these buffers, the page tables would take most of the remaining gigabyte.
+    let mut tunables = app.primary.tunables().await.unwrap();
+    tunables.version += 1;
+    tunables.data.insert("shared_buffers".into(), "3GB".into());
+    app.primary.set_tunables(&tunables).await.unwrap();
+    wait_for_setting(&node, "shared_buffers", "3GB").await;
+    node.wait_until_writable().await;
+    let mut connections = app.leak().await;
+
+    // Each row allocates 30 MB, and holds them while the guard measures.
+    let query = "SELECT length(repeat('x', 30000000 + n)), pg_sleep(0.15) FROM generate_series(1, 10) n";
+    connections[0].execute(query).await.unwrap();
+
+    assert!(!app.usage().await.reached_limits.contains(&ReachedLimit::Memory));
+    drop(connections);
     node.stop().await;
 }
 
