@@ -19,6 +19,7 @@ use super::PROGRAM;
 use super::configuration::{self, Configuration, SETTINGS_FILE, USERS_FILE};
 use super::console::{Console, SILENCE_TIMEOUT};
 use crate::database::Postgres;
+use crate::tls::CERTIFICATE_FILE;
 
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
@@ -93,6 +94,12 @@ pub(crate) async fn run(database: &Postgres, peer: &Handle, pool: Option<&Pool>)
 }
 
 async fn serve(database: &Postgres, address: SocketAddr) -> io::Result<ExitStatus> {
+    // A new server gets its certificate only after `initdb`, and the pooler cannot start without one.
+    let certificate_dir = database.volume_dir.database();
+    while !certificate_dir.join(CERTIFICATE_FILE).try_exists()? {
+        tokio::time::sleep(RESTART_DELAY).await;
+    }
+
     let settings = &database.settings;
     let [users_file, settings_file] = [USERS_FILE, SETTINGS_FILE].map(|name| settings.volume.join(name));
     let configuration = Configuration {
@@ -104,7 +111,7 @@ async fn serve(database: &Postgres, address: SocketAddr) -> io::Result<ExitStatu
         login_retry_delay: Duration::from_secs(1),
         authority_file: None,
         users_file: &users_file,
-        certificate_dir: &database.volume_dir.database(),
+        certificate_dir: &certificate_dir,
     };
 
     database.volume_dir.write_unsynced(&users_file, &configuration::users(&settings.password.current))?;
