@@ -114,17 +114,7 @@ impl Configuration<'_> {
         let mut set = |name: &str, value: &str| {
             let _ = writeln!(text, "{name} = {}", quoted(value)); // writing to a String cannot fail
         };
-        for (name, value) in tunables::effective(self.tunables) {
-            if name == "max_slot_wal_keep_size" && tunables::bytes(value) < self.slot_limit_bytes {
-                set(name, &format!("{}MB", self.slot_limit_bytes >> 20));
-            } else {
-                set(name, value);
-            }
-        }
-        for (name, value) in FIXED_SETTINGS {
-            set(name, value);
-        }
-        for (name, value) in self.size.lock_settings(self.tunables) {
+        for (name, value) in self.configured() {
             set(name, &value);
         }
         for (name, value) in self.raised() {
@@ -141,14 +131,28 @@ impl Configuration<'_> {
         text
     }
 
+    /// Returns the settings that are the same for a primary and a standby. Of two with one name, the later one counts.
+    fn configured(&self) -> Vec<(&str, String)> {
+        let mut settings = Vec::new();
+        for (name, value) in tunables::effective(self.tunables) {
+            if name == "max_slot_wal_keep_size" && tunables::bytes(value) < self.slot_limit_bytes {
+                settings.push((name, format!("{}MB", self.slot_limit_bytes >> 20)));
+            } else {
+                settings.push((name, value.to_owned()));
+            }
+        }
+        settings.extend(FIXED_SETTINGS.iter().map(|&(name, value)| (name, value.to_owned())));
+        settings.extend(self.size.lock_settings(self.tunables));
+        settings
+    }
+
     /// Returns the settings that a standby must raise above their configured values to match its primary.
     pub(crate) fn raised(&self) -> BTreeMap<&'static str, u64> {
         match self.mode {
             Mode::Primary { .. } => BTreeMap::new(),
             Mode::Standby { .. } => {
-                let locks = self.size.lock_settings(self.tunables);
-                let locks = locks.iter().map(|(name, value)| (*name, value.as_str()));
-                self.limits.above(tunables::effective(self.tunables).chain(FIXED_SETTINGS.iter().copied()).chain(locks))
+                let configured = self.configured();
+                self.limits.above(configured.iter().map(|(name, value)| (*name, value.as_str())))
             }
         }
     }
