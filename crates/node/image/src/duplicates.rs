@@ -23,14 +23,14 @@ pub struct DuplicateSearch {
 }
 
 impl DuplicateSearch {
-    /// Counts a file, and opens it only if many others have its size.
+    /// Counts a file, and opens it only if it is not empty and many others have its size.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub fn add<R: Read>(&mut self, size: u64, open: impl FnOnce() -> io::Result<R>) -> io::Result<()> {
         let count = self.counts_by_size.entry(size).or_default();
         *count += 1;
-        if *count <= UNREAD_FILES || self.is_too_slow {
+        if size == 0 || *count <= UNREAD_FILES || self.is_too_slow {
             return Ok(());
         }
 
