@@ -159,45 +159,43 @@ impl<'a> DatabaseApp<'a> {
         self.check_writes_without(None, change)
     }
 
-    /// Replaces each peer of a provider's server, as an update does, and checks that the app is undisturbed.
-    pub fn replace_peers(&self, provider: &str) -> anyhow::Result<Pauses> {
+    /// Replaces each peer of a provider's server, as an update does.
+    pub fn replace_peers(&self, provider: &str) -> anyhow::Result<()> {
         let name = &self.instances[provider];
-        self.check_undisturbed_by(|| {
-            self.run(&format!("flynn -a {name} env set NOTE={}", now()))?;
-            wait_until(UNMARK_TIMEOUT, "new connections no longer wait", || {
-                let peers = block_on(Node::of(self.platform.cluster.host(0)).discoverd().instances(name))?;
-                ensure!(peers.iter().all(|peer| !peer.meta.contains_key(SWITCH_OVER_META)), "{peers:?}");
-                Ok(())
-            })
+        self.run(&format!("flynn -a {name} env set NOTE={}", now()))?;
+        wait_until(UNMARK_TIMEOUT, "new connections no longer wait", || {
+            let peers = block_on(Node::of(self.platform.cluster.host(0)).discoverd().instances(name))?;
+            ensure!(peers.iter().all(|peer| !peer.meta.contains_key(SWITCH_OVER_META)), "{peers:?}");
+            Ok(())
         })
     }
 
     /// Checks the promises for a planned change. The pool's clients see no error, and no worker of Celery exits. Other connections
     /// may be closed, but no new one may be refused before it has waited for four seconds.
     pub fn check_undisturbed_by(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Pauses> {
-        let since = now();
-        let pauses = self.check_writes_across(change)?;
-
-        for host in self.platform.cluster.hosts() {
-            let disturbances = ask_job(host, &format!("/disturbances/{since}"))?;
-            ensure!(disturbances == "[]", "{disturbances}\n{}", self.log_of("shop"));
-        }
+        let (pauses, disturbances) = self.disturbances_during(|| self.check_writes_across(change))?;
+        ensure!(disturbances.is_empty(), "{disturbances:?}\n{}", self.log_of("shop"));
         Ok(pauses)
     }
 
-    /// Returns how many errors the pool's clients see during `change`.
+    /// Returns how many errors the pool's clients see during `change`, which must wait until the app writes again.
     pub fn count_pool_errors(&self, change: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<usize> {
-        let since = now();
-        self.check_writes_across(change)?;
+        let ((), disturbances) = self.disturbances_during(change)?;
+        let has_restarted = disturbances.iter().any(|text| text.contains("has exited"));
+        ensure!(!has_restarted, "a job has restarted, and has forgotten its errors");
+        Ok(disturbances.iter().filter(|text| text.starts_with("pool: ")).count())
+    }
 
-        let mut count = 0;
+    fn disturbances_during<T>(&self, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, Vec<String>)> {
+        let since = now();
+        let result = change()?;
+
+        let mut disturbances = Vec::new();
         for host in self.platform.cluster.hosts() {
             let answer = ask_job(host, &format!("/disturbances/{since}"))?;
-            ensure!(!answer.contains("has exited"), "a job has restarted, and has forgotten its errors");
-            let disturbances: Vec<String> = serde_json::from_str(&answer)?;
-            count += disturbances.iter().filter(|text| text.starts_with("pool: ")).count();
+            disturbances.append(&mut serde_json::from_str(&answer)?);
         }
-        Ok(count)
+        Ok((result, disturbances))
     }
 
     fn check_writes_without(

@@ -77,14 +77,14 @@ fn measure_pauses(platform: &Platform, rounds: usize, table: &mut Table) -> anyh
 
 /// A new release replaces the peers of an instance as an update does.
 fn count_pool_errors(app: &DatabaseApp<'_>, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let mut errors = 0;
-    for round in 0..rounds {
-        errors += app.count_pool_errors(|| app.strike(Fault::Drain, "postgres").map(drop))?;
-        app.wait_until_whole()?;
-
-        let new_release = format!("flynn -a {} env set NOTE={round}", app.instances["postgres"]);
-        errors += app.count_pool_errors(|| app.run(&new_release).map(drop))?;
-    }
+    let errors = app.count_pool_errors(|| {
+        for _ in 0..rounds {
+            app.strike(Fault::Drain, "postgres")?;
+            app.wait_until_whole()?;
+            app.check_writes_across(|| app.replace_peers("postgres"))?;
+        }
+        Ok(())
+    })?;
 
     table.bound("errors on the pool in drains and new releases of its server", errors as f64, 0.0);
     Ok(())

@@ -48,7 +48,7 @@ fn tool(provider: &str) -> (&'static str, String, String) {
         _ => (
             "redis-benchmark",
             ":".to_owned(),
-            "redis-benchmark -h $1 -a $3 -t set -n 200000 --csv | awk -F'\"' '/SET/ {print $4}'".to_owned(),
+            "redis-benchmark -h $1 -a $3 -t set -n 600000 --csv | awk -F'\"' '/SET/ {print $4}'".to_owned(),
         ),
     }
 }

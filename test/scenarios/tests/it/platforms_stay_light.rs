@@ -20,7 +20,7 @@ const MAX_PEER_WAKEUPS: f64 = 22.0;
 /// The guards of a server with apps poll twelve more times in a second. Half of that leaves room for noise.
 const GUARD_WAKEUPS: f64 = 6.0;
 const WAKEUP_SAMPLE_DURATION: Duration = Duration::from_secs(3);
-/// A server of the standard size has 62 MB.
+/// A server of the standard size has 32 MB in its buffers alone.
 const MAX_SHARED_MEMORY_MB: u32 = 35;
 const SAMPLE_DURATION: Duration = Duration::from_secs(20);
 /// Many more than the aggregator and all sockets hold together.

@@ -26,7 +26,8 @@ fn cut_power(app: &DatabaseApp<'_>, host: usize) {
 #[expect(clippy::print_stderr, reason = "the pauses are a result")]
 fn replace_peers(app: &DatabaseApp<'_>, provider: &str) {
     app.wait_until_whole().unwrap();
-    eprintln!("a new release of {provider}: {:.1?}", app.replace_peers(provider).unwrap());
+    let pauses = app.check_undisturbed_by(|| app.replace_peers(provider)).unwrap();
+    eprintln!("a new release of {provider}: {pauses:.1?}");
 }
 
 #[test]
