@@ -35,6 +35,8 @@ const ALLOCATION_PERCENT: u64 = 65;
 const CANCEL_PERCENT: u64 = 75;
 /// Page tables cost more to measure than other memory, and grow by only 2 MB for each gigabyte that a process touches.
 const PAGE_TABLE_INTERVAL: Duration = Duration::from_millis(250);
+/// While no process is large enough to be limited, the page tables decide only how soon the next poll comes.
+const IDLE_PAGE_TABLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Its thread ends when this is dropped.
 pub(super) struct MemoryGuard {
@@ -71,12 +73,13 @@ struct PageTables {
 }
 
 impl PageTables {
-    /// Measures only while a process is large enough to be limited, because the size decides nothing before that.
-    fn refresh(&mut self, processes: &[Process]) {
-        let is_outdated = self.measured_at.is_none_or(|at| at.elapsed() >= PAGE_TABLE_INTERVAL);
-        if is_outdated && processes.iter().any(|process| process.allocated_bytes > MIN_SHARE_BYTES) {
+    fn refresh(&mut self, processes: &[Process], now: Instant) {
+        let may_limit = processes.iter().any(|process| process.allocated_bytes > MIN_SHARE_BYTES);
+        let interval = if may_limit { PAGE_TABLE_INTERVAL } else { IDLE_PAGE_TABLE_INTERVAL };
+
+        if self.measured_at.is_none_or(|at| now - at >= interval) {
             self.bytes = processes.iter().filter_map(Process::page_table_bytes).sum();
-            self.measured_at = Some(Instant::now());
+            self.measured_at = Some(now);
         }
     }
 }
@@ -145,7 +148,7 @@ impl Watcher {
     /// Adjusts the limits, and returns the time until the next poll.
     fn poll(&mut self, observations: &Mutex<Observations>) -> Duration {
         let processes = self.reader.children(self.server);
-        self.page_tables.refresh(&processes);
+        self.page_tables.refresh(&processes, Instant::now());
         let available_bytes = self.available_bytes.saturating_sub(parallel_memory_bytes() + self.page_tables.bytes);
         let budget = available_bytes / 100 * ALLOCATION_PERCENT;
         let allocations: Vec<_> = processes.iter().map(|process| process.allocated_bytes).collect();
@@ -238,5 +241,23 @@ mod tests {
     fn a_server_with_little_free_memory_is_measured_more_often() {
         let intervals = [0, 80, 200, 700].map(|megabytes| interval_for(megabytes << 20).as_millis());
         assert_eq!(intervals, [10, 20, 50, 100]);
+    }
+
+    #[test]
+    fn the_page_tables_of_small_connections_count_too_but_are_measured_less_often() {
+        let connection =
+            |allocated_bytes| Process { pid: rustix::process::getpid(), allocated_bytes, resident_bytes: 0 };
+        let start = Instant::now();
+
+        for (allocated_bytes, age, is_measured) in [
+            (MIN_SHARE_BYTES, PAGE_TABLE_INTERVAL, false),
+            (MIN_SHARE_BYTES, IDLE_PAGE_TABLE_INTERVAL, true),
+            (2 * MIN_SHARE_BYTES, PAGE_TABLE_INTERVAL / 2, false),
+            (2 * MIN_SHARE_BYTES, PAGE_TABLE_INTERVAL, true),
+        ] {
+            let mut tables = PageTables { bytes: 0, measured_at: Some(start) };
+            tables.refresh(&[connection(allocated_bytes)], start + age);
+            assert_eq!(tables.bytes > 0, is_measured, "{allocated_bytes} bytes after {age:?}");
+        }
     }
 }
