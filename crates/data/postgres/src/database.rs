@@ -27,7 +27,7 @@ use crate::lsn::WalPosition;
 use crate::programs::Programs;
 use crate::server::{Server, ServerError};
 use crate::spare_sessions::SpareSessions;
-use crate::sql::{Passwords, Sql, options};
+use crate::sql::{POLL_INTERVAL, Passwords, Sql, options};
 use crate::tunables;
 use crate::volume_dir::{VolumeDir, VolumeDirError};
 
@@ -57,8 +57,6 @@ const END_HALF_FULL_SEGMENT: &str = "
     WHERE file_offset > pg_size_bytes(current_setting('wal_segment_size')) / 2 AND EXISTS (TABLE pg_stat_replication)";
 /// How long a primary that is about to stop waits for its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Short, because a takeover polls about twenty times in a row while writes wait.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Where a server runs, and as which user.
 #[derive(Clone)]

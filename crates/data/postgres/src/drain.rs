@@ -4,8 +4,9 @@ use flynn_sirenia::TRANSACTION_GRACE_PERIOD;
 use flynn_types::error::with_causes;
 use tracing::info;
 
-use crate::database::{POLL_INTERVAL, Postgres};
+use crate::database::Postgres;
 use crate::error::PostgresError;
+use crate::sql::POLL_INTERVAL;
 
 /// Ends the idle sessions, and returns whether any other session is left. A session may begin a statement just before the signal
 /// arrives. That is safe, because a terminated session never acknowledges a commit that waits for the sync.

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::configuration::{AckPolicy, Mode};
-use crate::database::{POLL_INTERVAL, Postgres, ServerState};
+use crate::database::{Postgres, ServerState};
 use crate::error::PostgresError;
 use crate::lsn::WalPosition;
 use crate::setup;
-use crate::sql::{Sql, SqlError};
+use crate::sql::{POLL_INTERVAL, Sql, SqlError};
 
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long to retry until a probe commit blocks, which proves that the fence holds.
@@ -209,7 +209,7 @@ impl Postgres {
         // Existing WAL senders may not have loaded the new configuration yet; new ones do when they start.
         let senders = sql.query_texts("SELECT pid::text FROM pg_stat_replication").await?;
         for pid in &senders {
-            sql.execute(format!("SELECT pg_terminate_backend({pid}, 10000)")).await?;
+            sql.terminate(pid).await?;
         }
         self.verify_fence(sql).await?;
         Ok(sql.position().await?)

@@ -12,6 +12,10 @@ use crate::lsn::{Lsn, WalPosition};
 
 /// Short, because all servers are in the local network.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A process that waits for a stalled disk does not exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Short, because a takeover polls about twenty times in a row while writes wait.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// Generations are stored as replication origins named `flynn:<number>:<start>`.
 const GENERATION_PREFIX: &str = "flynn:";
 /// Older generations are dropped.
@@ -199,12 +203,25 @@ impl Sql {
                 continue;
             }
             if pid != "0" {
-                self.execute(format!("SELECT pg_terminate_backend({pid}, 10000)")).await?;
+                self.terminate(pid).await?;
             }
             self.execute(format!("SELECT pg_drop_replication_slot('{name}')")).await?;
         }
         if let Some(slot) = slot.filter(|_| !found) {
             self.execute(format!("SELECT pg_create_physical_replication_slot('{slot}', true)")).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a process of the server, and waits a while for its exit. The server's own wait would check only ten times a second.
+    pub(crate) async fn terminate(&mut self, pid: &str) -> Result<(), SqlError> {
+        self.execute(format!("SELECT pg_terminate_backend({pid})")).await?;
+
+        // A process leaves this list after it has released its replication slot.
+        let is_listed = format!("SELECT EXISTS (SELECT FROM pg_stat_get_activity({pid}))");
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while self.query_bool(&is_listed).await? && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

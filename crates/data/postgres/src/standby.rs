@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::configuration::{Mode, Upstream, password_file};
-use crate::database::{POLL_INTERVAL, Postgres, ServerState};
+use crate::database::{Postgres, ServerState};
 use crate::divergence::{AttachDecision, decide_attach};
 use crate::error::PostgresError;
 use crate::lsn::{Lsn, WalPosition};
-use crate::sql::{History, Sql};
+use crate::sql::{History, POLL_INTERVAL, Sql};
 
 /// How often to check a standby's replication.
 const STANDBY_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,8 +10,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Split};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::database::POLL_INTERVAL;
 use crate::programs::Programs;
+use crate::sql::POLL_INTERVAL;
 
 const CONSOLE_DATABASE: &str = "pgbouncer";
 /// A login that takes longer is waiting for a primary that has failed.

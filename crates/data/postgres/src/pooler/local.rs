@@ -22,7 +22,7 @@ use super::PROGRAM;
 use super::configuration::{self, Configuration, SETTINGS_FILE, USERS_FILE};
 use super::console::Console;
 use super::follower::Follower;
-use crate::database::POLL_INTERVAL;
+use crate::sql::POLL_INTERVAL;
 use crate::tls::{CERTIFICATE_FILE, KEY_FILE};
 use crate::{Account, ProgramError, Programs};
 
