@@ -1,7 +1,7 @@
 //! Valkey as an appliance: the Redis server of one app. [`run`] runs a peer with its HTTP API.
 //!
 //! Valkey replicates asynchronously, so the promise is weaker than PostgreSQL's: a planned switch-over loses nothing, a
-//! failure may lose the last seconds, and a write that `WAITAOF 1 1` has confirmed survives.
+//! failure may lose the last seconds, and a write that `WAITAOF 1 1` has confirmed survives the loss of one host.
 //!
 //! Replication offsets do not survive a restart. A peer's position is therefore only a generation: the newest one in which
 //! it was the primary, or the sync with all of the primary's data on disk.
