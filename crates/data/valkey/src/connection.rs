@@ -26,14 +26,19 @@ impl Connection {
 
     /// Sends a command and returns its reply as text, with one line for each item of a list.
     pub async fn call(&mut self, words: &[&str]) -> Result<String, ValkeyError> {
+        self.send(words).await?;
+
+        let reply = with_timeout(self.read_reply()).await?;
+        reply.map_err(|message| ValkeyError::Refused { command: words[0].to_owned(), message })
+    }
+
+    /// Sends a command without reading a reply.
+    pub(crate) async fn send(&mut self, words: &[&str]) -> Result<(), ValkeyError> {
         let mut request = format!("*{}\r\n", words.len());
         for word in words {
             request += &format!("${}\r\n{word}\r\n", word.len());
         }
-        with_timeout(self.0.write_all(request.as_bytes())).await?;
-
-        let reply = with_timeout(self.read_reply()).await?;
-        reply.map_err(|message| ValkeyError::Refused { command: words[0].to_owned(), message })
+        with_timeout(self.0.write_all(request.as_bytes())).await
     }
 
     async fn read_reply(&mut self) -> io::Result<Result<String, String>> {

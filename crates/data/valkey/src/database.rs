@@ -188,7 +188,20 @@ impl Valkey {
                 self.hand_over(server).await;
             }
         }
-        self.process.stop(STOP_TIMEOUT).await;
+
+        // The server looks for signals only ten times a second, but obeys the command at once. The signal goes first, which marks
+        // the exit as expected.
+        let shutdown = async {
+            if let Ok(mut server) = self.connect().await {
+                let _ = server.call(&["SHUTDOWN", "NOSAVE", "FORCE"]).await; // the only answer is a closed connection
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = self.process.stop(STOP_TIMEOUT) => {}
+            () = shutdown => {}
+        }
     }
 
     /// Lets only `downstream` replicate. Removing a user closes its connections.

@@ -3,6 +3,8 @@ use flynn_valkey::{Connection, PORT};
 
 use crate::{App, Cluster};
 
+const MAX_HAND_OVERS: usize = 4;
+
 #[tokio::test]
 async fn scaling_out_and_switching_over_lose_nothing() {
     scenarios::planned_changes::<App>().await;
@@ -164,4 +166,37 @@ async fn a_primary_that_is_stopped_waits_only_for_a_sync_that_lacks_writes() {
         let was_late = cluster.log(roles.primary).contains("the sync has not confirmed");
         assert!(was_late || !has_waited());
     }
+}
+
+#[tokio::test]
+async fn clients_that_wait_for_confirmations_do_not_delay_the_stop_of_the_primary() {
+    // The hand-over takes only a moment for these clients, which a busy machine can miss.
+    for _ in 0..MAX_HAND_OVERS {
+        let (cluster, roles) = Cluster::of_three().await;
+        let mut careful = App::of(&cluster, roles.primary).await;
+        let mut hopeless = App::of(&cluster, roles.primary).await;
+        let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+        let mut primary =
+            Connection::open((cluster.ip(roles.primary), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+
+        // The sync confirms nothing until just before the stop.
+        sync.call(&["CONFIG", "SET", "appendfsync", "no"]).await.unwrap();
+        careful.call("INCR orders").await.unwrap();
+        let stopping = async {
+            let waiting = async || primary.call(&["INFO", "clients"]).await.unwrap().find("blocked_clients:2");
+            wait_until("both clients wait", waiting).await;
+            sync.call(&["CONFIG", "SET", "appendfsync", "everysec"]).await.unwrap();
+            cluster.client(roles.primary).stop().await.unwrap();
+        };
+        let (confirmation, no_answer, ()) =
+            tokio::join!(careful.call("WAITAOF 1 1 0"), hopeless.call("WAIT 2 0"), stopping);
+        no_answer.unwrap_err();
+
+        cluster.wait_until_writable(roles.sync).await;
+        assert_eq!(App::of(&cluster, roles.sync).await.call("GET orders").await.unwrap(), "1");
+        if confirmation.as_deref() == Ok("1\n1") && cluster.log(roles.primary).contains("the sync has all writes") {
+            return;
+        }
+    }
+    panic!("in each hand-over, the primary waited for the sync, or left a client without its confirmation");
 }
