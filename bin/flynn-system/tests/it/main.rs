@@ -11,3 +11,4 @@ mod load;
 mod program;
 mod rig;
 mod stalled_worker;
+mod system_calls;
