@@ -24,35 +24,34 @@ async fn the_oldest_leads_and_registering_again_resets_the_age() {
 #[tokio::test]
 async fn silent_instances_expire_and_heartbeats_write_no_log_entries() {
     let ttl = Duration::from_millis(1500);
+    let started = Instant::now();
     let node = single_with(|c| {
         c.timing.ttl = ttl;
         c.timing.expiry_interval = Duration::from_millis(50);
     })
     .await;
-    node.add_service("a", "oldest").await;
-    let started = Instant::now();
-    node.register("a", 1).await;
-    node.register("a", 2).await;
-    let index = eventually("the cluster has its name, an entry of its own", || async {
-        let before = node.index().await;
-        tokio::time::sleep(Duration::from_millis(400)).await; // longer than between two reviews
-        if before == node.index().await { Ok(before) } else { Err(before.to_string()) }
+    eventually("the cluster has its id, which is an entry of its own", || async {
+        node.discoverd.cluster_id().ok_or_else(|| "it has none".to_owned())
     })
     .await;
+    node.add_service("a", "oldest").await;
+    node.register("a", 1).await;
+    node.register("a", 2).await;
+    let index = node.index().await;
+
     // After an election nothing expires for twice the TTL. Then the silent instance does.
-    let mut last_beat = Instant::now();
     let quiet = eventually("the silent one is gone", || async {
         node.register("a", 1).await;
         let left = node.instances("a").await.len();
         if left == 1 { Ok(started.elapsed()) } else { Err(format!("{left} left")) }
     })
     .await;
-    assert!(quiet >= 2 * ttl - Duration::from_millis(500), "{quiet:?}");
+    assert!(quiet >= 2 * ttl, "{quiet:?}");
     assert_eq!(node.index().await, index + 1, "one entry for the end, none for heartbeats");
-    // now the other one
+
+    // The time is taken first, because the TTL begins before the heartbeat's response arrives.
+    let last_beat = Instant::now();
     node.register("a", 1).await;
-    let silent_since = Instant::now();
-    last_beat = last_beat.max(silent_since);
     let mut events = node.events("/services/a").await;
     assert_eq!(events.kinds(3).await.len(), 3);
     let (down, leader) = (events.next().await, events.next().await);
