@@ -10,10 +10,10 @@ use crate::backend::Backend;
 use crate::rig::{Program, Router, connect, until};
 
 const REQUESTS: usize = 500;
-/// A request is read and written, and so is its response. A lone client also makes the router wait for each of the two.
-const CALLS_PER_REQUEST: usize = 6;
+/// A request is read and written, and so is its response.
+const CALLS_PER_REQUEST: usize = 4;
 /// The worker's timers cause a few calls too. A further call for each request exceeds this margin.
-const OTHER_CALLS: usize = REQUESTS * 9 / 10;
+const OTHER_CALLS: usize = REQUESTS / 2;
 
 fn request(client: &mut TcpStream) {
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("the router reads");
@@ -55,9 +55,9 @@ fn a_request_on_a_kept_connection_needs_few_system_calls() {
     let worker = last_request.split(' ').next();
     let lines = log.lines().filter(|line| line.split(' ').next() == worker);
 
-    // A call that another thread interrupts takes two lines.
-    let calls: Vec<_> = lines.filter(|line| !line.contains(" resumed>")).collect();
-    let expected = 4 * REQUESTS..=CALLS_PER_REQUEST * REQUESTS + OTHER_CALLS;
+    // A call that another thread interrupts takes two lines. How often the worker waits depends on the machine's load.
+    let calls: Vec<_> = lines.filter(|line| !line.contains(" resumed>") && !line.contains(" epoll_")).collect();
+    let expected = CALLS_PER_REQUEST * REQUESTS..=CALLS_PER_REQUEST * REQUESTS + OTHER_CALLS;
     let last_calls = calls[calls.len().saturating_sub(30)..].join("\n");
     assert!(expected.contains(&calls.len()), "{} calls, which end in:\n{last_calls}", calls.len());
 }
