@@ -174,6 +174,7 @@ impl Valkey {
     /// On SIGTERM, the server pauses writes and waits until its replicas have them all, unless the hand-over has done that.
     async fn stop(&self) {
         let mode = self.mode.send_replace(Mode::Unassigned);
+        let mut takes_commands = false;
         if self.process.is_ready()
             && let Ok(mut server) = self.connect().await
         {
@@ -183,16 +184,17 @@ impl Valkey {
             }
 
             // The stop would wait for a running dump too.
-            let _ = server.call(&["CLIENT", "KILL", "USER", "default", "TYPE", "replica"]).await;
+            takes_commands = server.call(&["CLIENT", "KILL", "USER", "default", "TYPE", "replica"]).await.is_ok();
             if matches!(mode, Mode::Primary { has_sync: true, open: true, .. }) {
                 self.hand_over(server).await;
             }
         }
 
         // The server looks for signals only ten times a second, but obeys the command at once. The signal goes first, which marks
-        // the exit as expected.
+        // the exit as expected. A server that is busy with a script gets only the signal, which lets the script finish.
         let shutdown = async {
-            if let Ok(mut server) = self.connect().await {
+            // A hand-over that ran out of time may have left a reply unread, so this needs its own connection.
+            if takes_commands && let Ok(mut server) = self.connect().await {
                 let _ = server.call(&["SHUTDOWN", "NOSAVE", "FORCE"]).await; // the only answer is a closed connection
             }
             std::future::pending().await

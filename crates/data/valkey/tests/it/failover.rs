@@ -5,6 +5,10 @@ use crate::{App, Cluster};
 
 const MAX_HAND_OVERS: usize = 4;
 
+async fn connect_as_administrator(cluster: &Cluster, peer: u8) -> Connection {
+    Connection::open((cluster.ip(peer), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap()
+}
+
 #[tokio::test]
 async fn scaling_out_and_switching_over_lose_nothing() {
     scenarios::planned_changes::<App>().await;
@@ -46,7 +50,7 @@ async fn writes_stop_while_the_sync_is_behind() {
     let mut stray = App::of(&cluster, roles.last).await;
 
     // A paused replica applies nothing, but still sends heartbeats.
-    let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+    let mut sync = connect_as_administrator(&cluster, roles.sync).await;
     sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
     wait_until("writes are refused", async || write().await.err().filter(|err| err.contains("NOREPLICAS"))).await;
     wait_until("the peer says why", async || cluster.log(roles.primary).find("the sync is behind")).await;
@@ -60,9 +64,8 @@ async fn writes_stop_while_the_sync_is_behind() {
 async fn a_write_waits_without_an_error_for_a_sync_that_catches_up_or_restarts() {
     let (mut cluster, roles) = Cluster::of_three().await;
     let mut app = App::of(&cluster, roles.primary).await;
-    let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
-    let mut primary =
-        Connection::open((cluster.ip(roles.primary), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+    let mut sync = connect_as_administrator(&cluster, roles.sync).await;
+    let mut primary = connect_as_administrator(&cluster, roles.primary).await;
 
     sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
     let has_stopped = || cluster.log(roles.primary).contains("the sync is behind");
@@ -135,7 +138,7 @@ async fn a_primary_that_is_stopped_waits_only_for_a_sync_that_lacks_writes() {
         let (cluster, roles) = Cluster::of_three().await;
         let has_waited = || cluster.log(roles.primary).contains("Waiting for replicas before shutting down");
         let mut app = App::of(&cluster, roles.primary).await;
-        let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+        let mut sync = connect_as_administrator(&cluster, roles.sync).await;
         if is_behind {
             sync.call(&["CLIENT", "PAUSE", "600000", "WRITE"]).await.unwrap();
         }
@@ -175,9 +178,8 @@ async fn clients_that_wait_for_confirmations_do_not_delay_the_stop_of_the_primar
         let (cluster, roles) = Cluster::of_three().await;
         let mut careful = App::of(&cluster, roles.primary).await;
         let mut hopeless = App::of(&cluster, roles.primary).await;
-        let mut sync = Connection::open((cluster.ip(roles.sync), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
-        let mut primary =
-            Connection::open((cluster.ip(roles.primary), PORT).into(), "flynn", ADMIN_PASSWORD).await.unwrap();
+        let mut sync = connect_as_administrator(&cluster, roles.sync).await;
+        let mut primary = connect_as_administrator(&cluster, roles.primary).await;
 
         // The sync confirms nothing until just before the stop.
         sync.call(&["CONFIG", "SET", "appendfsync", "no"]).await.unwrap();
@@ -199,4 +201,28 @@ async fn clients_that_wait_for_confirmations_do_not_delay_the_stop_of_the_primar
         }
     }
     panic!("in each hand-over, the primary waited for the sync, or left a client without its confirmation");
+}
+
+#[tokio::test]
+async fn a_long_script_that_runs_during_a_stop_is_finished_first() {
+    const SCRIPT: &str = "redis.call('INCR', 'orders')
+        local deadline = redis.call('TIME')[1] + 3
+        while tonumber(redis.call('TIME')[1]) < deadline do end
+        return 'finished'";
+
+    let (cluster, roles) = Cluster::of_three().await;
+    let mut app = App::of(&cluster, roles.primary).await;
+    let mut primary = connect_as_administrator(&cluster, roles.primary).await;
+    primary.call(&["CONFIG", "SET", "busy-reply-threshold", "10"]).await.unwrap();
+
+    let stopping = async {
+        let busy = async || primary.call(&["DBSIZE"]).await.err().filter(|err| err.to_string().contains("BUSY"));
+        wait_until("the script runs", busy).await;
+        cluster.client(roles.primary).stop().await.unwrap();
+    };
+    let (result, ()) = tokio::join!(app.0.call(&["EVAL", SCRIPT, "0"]), stopping);
+
+    assert_eq!(result.unwrap(), "finished");
+    cluster.wait_until_writable(roles.sync).await;
+    assert_eq!(App::of(&cluster, roles.sync).await.call("GET orders").await.unwrap(), "1");
 }
