@@ -186,6 +186,7 @@ impl World {
                 holder: Some(uuid),
                 decommissioned_at: None,
                 created_at: None,
+                last_seen: Time::default(),
                 save: SaveState::default(),
             };
             self.volumes.insert(volume);

@@ -154,9 +154,9 @@ impl World {
             self.apply_report(index, report, now.min(requested_at), now);
         }
         for info in &listing.volumes {
-            self.volume_on_host(id, info);
+            self.volume_on_host(id, info, now);
         }
-        self.notice_deleted_volumes(id, &listing.volumes);
+        self.notice_deleted_volumes(id, requested_at, &listing.volumes);
         let host = &mut self.hosts[index];
         let before = (host.unschedulable_reason(), host.size());
         host.listed = Some(requested_at);

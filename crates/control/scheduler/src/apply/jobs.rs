@@ -225,6 +225,9 @@ impl World {
                 kind.exits.pop_front();
             }
         }
+        if !confirmed {
+            self.forget_pending_volumes(index);
+        }
         self.release_volumes(index);
         self.set_phase(index, Phase::Stopped);
     }

@@ -33,14 +33,14 @@ impl World {
             Event::ActiveFormations { requested_at, formations } => {
                 self.active_formations(requested_at, formations, now)
             }
-            Event::Volume(record) => self.volume_record(&record),
+            Event::Volume(record) => self.volume_record(&record, now),
             Event::VolumesCurrent => self.volumes_current = true,
             Event::Sinks(sinks) => self.all_sinks(sinks),
             Event::Sink(sink) => self.sink(sink),
             Event::ActiveJobs { requested_at, jobs } => self.active_jobs(requested_at, jobs, now),
             Event::HostStream(id) => self.stream_opened(&id, now),
             Event::HostJob { host, report } => self.host_job(&host, &report, now),
-            Event::HostVolume { host, event } => self.host_volume(&host, &event),
+            Event::HostVolume { host, event } => self.host_volume(&host, &event, now),
             Event::Restart(job) => self.request_restart(job, now),
             Event::Response(response) => self.on_response(response, now),
         }

@@ -11,28 +11,23 @@ use crate::time::Time;
 use crate::world::{JobIndex, Mount, Timer, Volume, World};
 
 impl World {
-    pub(super) fn host_volume(&mut self, host: &HostId, event: &VolumeEvent) {
+    pub(super) fn host_volume(&mut self, host: &HostId, event: &VolumeEvent, now: Time) {
         match event.kind {
-            VolumeEventKind::Create => self.volume_on_host(host, &event.volume),
+            VolumeEventKind::Create => self.volume_on_host(host, &event.volume, now),
             VolumeEventKind::Destroy => self.volume_destroyed(host, &event.volume.id),
         }
     }
 
     /// Marks the temporary volumes that a host no longer lists as destroyed. A host deletes them while it boots, when nobody
     /// follows its events. Other volumes keep their state, because a disk that is missing now may come back.
-    pub(super) fn notice_deleted_volumes(&mut self, host: &HostId, listed: &[VolumeInfo]) {
+    pub(super) fn notice_deleted_volumes(&mut self, host: &HostId, requested_at: Time, listed: &[VolumeInfo]) {
         let listed: HashSet<&str> = listed.iter().map(|info| info.id.as_str()).collect();
-        let is_missing = |volume: &&Volume| {
-            let is_expected = volume.state == VolumeState::Created && volume.host == *host;
+        let is_deleted = |volume: &&Volume| {
+            let is_expected = volume.state == VolumeState::Created && volume.last_seen < requested_at;
             volume.delete_on_stop && is_expected && !listed.contains(volume.id.as_str())
         };
-        // The volume of a job that has just started may be newer than the listing.
-        let is_unused = |volume: &&Volume| {
-            let holder = volume.holder.and_then(|uuid| self.job(uuid));
-            holder.is_none_or(|job| !job.phase.is_live())
-        };
 
-        let deleted = self.volumes.iter().filter(is_missing).filter(is_unused);
+        let deleted = self.volumes.on_host(host).filter(is_deleted);
         let deleted: Vec<String> = deleted.map(|volume| volume.id.clone()).collect();
         for id in deleted {
             self.volume_destroyed(host, &id);
@@ -48,24 +43,25 @@ impl World {
     }
 
     /// A host has the volume.
-    pub(super) fn volume_on_host(&mut self, host: &HostId, info: &VolumeInfo) {
+    pub(super) fn volume_on_host(&mut self, host: &HostId, info: &VolumeInfo, now: Time) {
         self.mark_borrowers(info.meta.get(volume_meta::PATH).map_or("", String::as_str));
         if let Some(existing) = self.volumes.find_mut(&info.id) {
             existing.created_at = Some(info.created_at);
+            existing.last_seen = now;
             if existing.state == VolumeState::Pending {
                 existing.state = VolumeState::Created;
                 self.touch_volume(&info.id);
             }
             return;
         }
-        let Some(volume) = Volume::from_host(host, info) else { return };
+        let Some(volume) = Volume::from_host(host, info, now) else { return };
         self.volumes.insert(volume);
         self.touch_volume(&info.id);
         self.retry_waiting();
     }
 
     /// Applies the controller's record. It adds the job number, the decommission time, and the volumes of unreachable hosts.
-    pub(super) fn volume_record(&mut self, record: &Record) {
+    pub(super) fn volume_record(&mut self, record: &Record, now: Time) {
         self.mark_borrowers(&record.path);
         if let Some(existing) = self.volumes.find_mut(&record.id) {
             if record.number().is_some() && existing.number != record.number() {
@@ -78,7 +74,7 @@ impl World {
             }
             return;
         }
-        if let Some(mut volume) = Volume::from_record(record) {
+        if let Some(mut volume) = Volume::from_record(record, now) {
             // The recorded holder may be stale, so keep it only if that job is known.
             volume.holder = volume.holder.filter(|job| self.uuids.contains_key(job));
             self.volumes.insert(volume);
@@ -87,7 +83,7 @@ impl World {
 
     /// Marks the job's volumes as in use.
     pub(super) fn hold_volumes(&mut self, index: JobIndex) {
-        let uuid = self.jobs[index].uuid;
+        let (uuid, last_seen) = (self.jobs[index].uuid, self.jobs[index].last_seen);
         let volumes = self.jobs[index].volumes.clone();
         for mount in volumes {
             let existing = self.volumes.find_mut(&mount.id);
@@ -95,6 +91,7 @@ impl World {
                 let created = volume.state == VolumeState::Pending;
                 if created {
                     volume.state = VolumeState::Created; // the host runs a job with it
+                    volume.last_seen = last_seen;
                 }
                 created
             });
@@ -120,6 +117,20 @@ impl World {
         if released {
             self.retry_waiting();
         }
+    }
+
+    /// Forgets the volumes that a job's host has not confirmed. Its replacement would otherwise wait for data that may not exist.
+    pub(super) fn forget_pending_volumes(&mut self, index: JobIndex) {
+        let is_pending =
+            |mount: &Mount| self.volumes.find(&mount.id).is_some_and(|it| it.state == VolumeState::Pending);
+        let (pending, existing): (Vec<_>, _) = self.jobs[index].volumes.iter().cloned().partition(is_pending);
+        if pending.is_empty() {
+            return;
+        }
+
+        self.jobs[index].volumes = existing;
+        self.drop_new_volumes(self.jobs[index].uuid, &pending);
+        self.retry_waiting();
     }
 
     /// Releases the volumes of a failed start. Forgets the new ones: the host reports them if it did create them.

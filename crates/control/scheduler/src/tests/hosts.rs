@@ -5,6 +5,7 @@ use std::time::Duration;
 use flynn_types::controller::{VolumeReq, VolumeState};
 
 use super::cluster::{Cluster, data, formation, omni, with};
+use crate::event::{Event, Response};
 use crate::world::{FormationKey, Phase};
 
 fn power_cut(cluster: &mut Cluster, id: &str) {
@@ -56,6 +57,43 @@ fn a_temporary_volume_that_a_host_deletes_after_a_power_cut_is_recorded_as_destr
     let destroyed = cluster.controller.volumes.values().filter(|volume| volume.state == VolumeState::Destroyed);
     let destroyed: Vec<_> = destroyed.map(|volume| (volume.path.as_str(), earlier.contains(&volume.id))).collect();
     assert_eq!(destroyed, [("/tmp", true)], "neither the data nor the volume of the new job");
+}
+
+#[test]
+fn a_temporary_volume_that_is_newer_than_a_listing_is_not_taken_for_deleted() {
+    let mut cluster = Cluster::with(1, 2, 1);
+    let requested_at = cluster.now;
+    cluster.host("host1").broken_streams.insert(1);
+    let temporary = VolumeReq { path: "/tmp".into(), delete_on_stop: true };
+    cluster.put(with(formation("shop", "r1", &[("web", 1)]), "web", |process| process.volumes.push(temporary)));
+    cluster.run(Duration::from_secs(1));
+
+    // The standby has the controller's record before it knows the job, and then gets a listing from before both.
+    let record = cluster.controller.volumes.values().next().unwrap().clone();
+    let listing = Some(Box::default());
+    let listed = Response::Listed { host: "host1".parse().unwrap(), requested_at, term: None, listing };
+    let standby = &mut cluster.schedulers[1].world;
+    standby.apply(Event::Volume(Box::new(record)), cluster.now);
+    standby.apply(Event::Response(listed), cluster.now);
+
+    let states: Vec<_> = standby.volumes().map(|volume| volume.state).collect();
+    assert_eq!(states, [VolumeState::Created]);
+}
+
+#[test]
+fn a_job_whose_first_volume_was_never_created_starts_elsewhere_when_its_host_is_gone() {
+    let mut cluster = Cluster::new(1);
+    cluster.host("host1").reachable = false;
+    cluster.put(data(formation("shop", "r1", &[("db", 1)]), "db"));
+    cluster.run(Duration::from_millis(500));
+
+    cluster.host("host1").shutting_down = true;
+    cluster.discovery("host1");
+    power_cut(&mut cluster, "host1");
+    cluster.add_host("host2", &[]);
+    cluster.run(Duration::from_secs(60));
+
+    assert_eq!(cluster.spread("shop", "r1", "db"), [("host2".into(), 1)], "{:?}", cluster.reasons());
 }
 
 #[test]
@@ -202,7 +240,7 @@ fn followers_watch_and_do_nothing_until_they_lead() {
     cluster.leader = 9;
     cluster.term += 1;
     for follower in 0..2 {
-        cluster.event_to(follower, crate::Event::Leader { ours: false, term: 2 });
+        cluster.event_to(follower, Event::Leader { ours: false, term: 2 });
     }
     cluster.settle();
     cluster.put(formation("shop", "r1", &[("web", 1)]));
@@ -216,7 +254,7 @@ fn followers_watch_and_do_nothing_until_they_lead() {
         assert_eq!(scheduler.world.jobs().count(), 1, "both see the job");
     }
     cluster.leader = 9;
-    cluster.event_to(0, crate::Event::Leader { ours: false, term: 4 });
+    cluster.event_to(0, Event::Leader { ours: false, term: 4 });
     cluster.settle();
     cluster.scale("shop", "r1", &[("web", 2)]);
     cluster.run(Duration::from_secs(5));
@@ -238,7 +276,7 @@ fn two_leaders_at_once_start_nothing_twice() {
     cluster.term += 1;
     cluster.leader = 1;
     let term = cluster.term;
-    cluster.event_to(1, crate::Event::Leader { ours: true, term });
+    cluster.event_to(1, Event::Leader { ours: true, term });
     cluster.run(Duration::from_secs(5));
     cluster.scale("shop", "r1", &[("web", 5)]);
     cluster.run(Duration::from_secs(40));

@@ -9,6 +9,7 @@ use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 use flynn_types::time::GoTime;
 
 use super::job::SaveState;
+use crate::time::Time;
 
 /// A volume that the scheduler may give to jobs.
 #[derive(Clone)]
@@ -27,13 +28,16 @@ pub struct Volume {
     pub holder: Option<JobUuid>,
     pub decommissioned_at: Option<GoTime>,
     pub created_at: Option<GoTime>,
+    /// When the scheduler last learned that it exists. An earlier listing of its host may lack it.
+    pub(crate) last_seen: Time,
     pub(crate) save: SaveState,
 }
 
-/// All volumes, indexed by id and by app, type and path.
+/// All volumes, indexed by id, by host, and by app, type and path.
 #[derive(Clone, Default)]
 pub(crate) struct Volumes {
     by_id: BTreeMap<String, Volume>,
+    by_host: BTreeMap<HostId, BTreeSet<String>>,
     by_use: BTreeMap<(Arc<AppId>, Arc<str>, String), BTreeSet<String>>,
     /// The holders that hosts reported for volumes that are not known yet.
     holders: BTreeMap<String, JobUuid>,
@@ -52,6 +56,10 @@ impl Volumes {
         self.by_id.values()
     }
 
+    pub(crate) fn on_host(&self, host: &HostId) -> impl Iterator<Item = &Volume> {
+        self.by_host.get(host).into_iter().flatten().filter_map(|id| self.by_id.get(id))
+    }
+
     /// Returns the volumes created for an app, type and path, ordered by id.
     pub(crate) fn created_for<'a>(
         &'a self,
@@ -67,11 +75,16 @@ impl Volumes {
         volume.holder = volume.holder.or_else(|| self.holders.remove(&volume.id));
         let used_for = (volume.app.clone(), volume.kind.clone(), volume.path.clone());
         self.by_use.entry(used_for).or_default().insert(volume.id.clone());
+        self.by_host.entry(volume.host.clone()).or_default().insert(volume.id.clone());
         self.by_id.insert(volume.id.clone(), volume);
     }
 
     pub(crate) fn remove(&mut self, id: &str) -> Option<Volume> {
         let volume = self.by_id.remove(id)?;
+        if let Some(ids) = self.by_host.get_mut(&volume.host) {
+            ids.remove(id);
+        }
+
         let used_for = (volume.app.clone(), volume.kind.clone(), volume.path.clone());
         if let Some(ids) = self.by_use.get_mut(&used_for) {
             ids.remove(id);
@@ -109,7 +122,7 @@ impl Volumes {
 
 impl Volume {
     /// Converts a host's volume. Returns `None` if it belongs to no app.
-    pub(crate) fn from_host(host: &HostId, info: &VolumeInfo) -> Option<Self> {
+    pub(crate) fn from_host(host: &HostId, info: &VolumeInfo, now: Time) -> Option<Self> {
         let meta = |key: &str| info.meta.get(key).map_or("", String::as_str);
         (!meta(volume_meta::APP).is_empty()).then(|| Self {
             id: info.id.clone(),
@@ -124,12 +137,13 @@ impl Volume {
             holder: None,
             decommissioned_at: None,
             created_at: Some(info.created_at),
+            last_seen: now,
             save: SaveState::default(),
         })
     }
 
     /// Converts the controller's record. Returns `None` if its host id is invalid.
-    pub(crate) fn from_record(record: &Record) -> Option<Self> {
+    pub(crate) fn from_record(record: &Record, now: Time) -> Option<Self> {
         Some(Self {
             id: record.id.clone(),
             host: record.host_id.parse().ok()?,
@@ -143,6 +157,7 @@ impl Volume {
             holder: record.job_id.as_ref().and_then(|id| id.parse().ok()),
             decommissioned_at: record.decommissioned_at,
             created_at: record.created_at,
+            last_seen: now,
             save: SaveState::default(),
         })
     }
