@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use flynn_harness::{Host, wait_until};
 use flynn_types::controller::{ExpandedFormation, Job, JobState};
 use flynn_types::discoverd::Instance;
@@ -42,6 +43,12 @@ impl Platform {
         let job = peer.meta.get("FLYNN_JOB_ID").map_or("", String::as_str);
         let host = job.split_once('-').map_or("", |(host, _)| host);
         self.cluster.hosts().position(|candidate| candidate.id() == host).expect("peers are jobs of hosts")
+    }
+
+    /// The host of an instance's primary, counted from 0.
+    pub fn host_of_primary(&self, instance: &str) -> anyhow::Result<usize> {
+        let state = self.instance(instance).map_err(anyhow::Error::msg)?;
+        Ok(self.host_of(&state.primary.context("there is no primary")?))
     }
 
     /// Checks that every running host has a healthy peer.

@@ -15,6 +15,9 @@ use crate::{Node, Platform, User, block_on};
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Well below the time after which the mark of a switch-over expires.
 const UNMARK_TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A report reads every key that was written, which takes a while after an hour.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 const SETUP: &str = r#"tables="CREATE TABLE writes (id char(32) PRIMARY KEY);
         CREATE TABLE locks (id varchar(9) PRIMARY KEY); INSERT INTO locks VALUES ('postgres'), ('pool'), ('mysql')"
     flynn pg psql -- -c "$tables"; flynn mysql console -- -e "$tables"; flynn scale web=1"#;
@@ -24,6 +27,12 @@ pub enum Fault {
     PowerCut,
     Partition,
     Drain,
+}
+
+impl Fault {
+    fn is_sudden(self) -> bool {
+        !matches!(self, Self::Drain)
+    }
 }
 
 /// The answer of `database_app.py` about one store, or about Celery's tasks.
@@ -99,8 +108,7 @@ impl<'a> DatabaseApp<'a> {
 
     /// Returns the index of the host that has this provider's primary.
     pub fn host_of_primary(&self, provider: &str) -> anyhow::Result<usize> {
-        let state = self.platform.instance(&self.instances[provider]).map_err(anyhow::Error::msg)?;
-        Ok(self.platform.host_of(&state.primary.context("there is no primary")?))
+        self.platform.host_of_primary(&self.instances[provider])
     }
 
     /// Strikes the host of this provider's primary, checks the writes to all engines, and brings the host back.
@@ -113,33 +121,39 @@ impl<'a> DatabaseApp<'a> {
     pub fn strike_host(&self, fault: Fault, index: usize) -> anyhow::Result<Pauses> {
         let host = self.platform.cluster.host(index);
         self.platform.use_router_of((index + 1) % self.platform.cluster.len());
-        let is_sudden = !matches!(fault, Fault::Drain);
-        if is_sudden {
+        if fault.is_sudden() {
             self.take_locks(host)?;
         }
 
+        // The host also comes back after a failed check, so that a long run can go on.
+        let pauses = self.check_fault(fault, host);
+        let ended = match fault {
+            Fault::PowerCut => host.start(),
+            Fault::Partition => host.heal(),
+            Fault::Drain => self.run(&format!("flynn-host drain --undo {}", host.id())).map(drop),
+        };
+        let pauses = pauses?;
+        ended?;
+        Ok(pauses)
+    }
+
+    fn check_fault(&self, fault: Fault, host: Host<'_>) -> anyhow::Result<Pauses> {
         let struck_at = Instant::now();
         let mut pauses = self.check_writes_without(Some(&host.id()), || match fault {
             Fault::PowerCut => host.lose_power(),
             Fault::Partition => host.cut(),
             Fault::Drain => self.run(&format!("flynn-host drain {}", host.id())).map(drop),
         })?;
-        if is_sudden {
+        if fault.is_sudden() {
             self.wait_until_unlocked()?;
             pauses.insert("locks".to_owned(), struck_at.elapsed().as_secs_f64());
-        }
-
-        match fault {
-            Fault::PowerCut => host.start()?,
-            Fault::Partition => host.heal()?,
-            Fault::Drain => drop(self.run(&format!("flynn-host drain --undo {}", host.id()))?),
         }
         Ok(pauses)
     }
 
     fn take_locks(&self, host: Host<'_>) -> anyhow::Result<()> {
         wait_until(RECOVERY_TIMEOUT, "the host's job holds the locks", || {
-            let missing = ask_job(host, "/lock")?;
+            let missing = ask_job(host, "/lock", ANSWER_TIMEOUT)?;
             ensure!(missing == "[]", "it lacks {missing}");
             Ok(())
         })
@@ -192,7 +206,7 @@ impl<'a> DatabaseApp<'a> {
 
         let mut disturbances = Vec::new();
         for host in self.platform.cluster.hosts() {
-            let answer = ask_job(host, &format!("/disturbances/{since}"))?;
+            let answer = ask_job(host, &format!("/disturbances/{since}"), ANSWER_TIMEOUT)?;
             disturbances.append(&mut serde_json::from_str(&answer)?);
         }
         Ok((result, disturbances))
@@ -210,7 +224,8 @@ impl<'a> DatabaseApp<'a> {
         let mut pauses = Pauses::new();
         for host in self.platform.cluster.hosts().filter(|host| Some(host.id().as_str()) != struck_host) {
             let report = wait_until(RECOVERY_TIMEOUT, &format!("the job on {} writes again", host.id()), || {
-                let report: BTreeMap<String, Writes> = serde_json::from_str(&ask_job(host, &format!("/{since}"))?)?;
+                let answer = ask_job(host, &format!("/{since}"), REPORT_TIMEOUT)?;
+                let report: BTreeMap<String, Writes> = serde_json::from_str(&answer)?;
                 ensure!(report.values().all(|writes| writes.last > changed_at + 1.0), "{report:?}");
                 Ok(report)
             });
@@ -230,10 +245,9 @@ impl<'a> DatabaseApp<'a> {
 }
 
 /// Sends a request to the app's job on one host. A router would hide a job that hangs behind one that works.
-fn ask_job(host: Host<'_>, path: &str) -> anyhow::Result<String> {
+fn ask_job(host: Host<'_>, path: &str, timeout: Duration) -> anyhow::Result<String> {
     let jobs = block_on(Node::of(host).api().jobs(true))?;
     let is_web = |job: &&ActiveJob| (job.job.meta(metadata::APP_NAME), job.job.meta(metadata::TYPE)) == ("shop", "web");
     let job = jobs.values().find(is_web).context("the host has no job of the app")?;
-    // A report reads every key that was written, which takes a while after an hour.
-    host.output(["curl", "-sSfm", "30", &format!("http://{}:8080{path}", job.internal_ip)])
+    host.output(["curl", "-sSfm", &timeout.as_secs().to_string(), &format!("http://{}:8080{path}", job.internal_ip)])
 }

@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use flynn_harness::Host;
+use flynn_test_support::checkout;
 
 use crate::Platform;
 
@@ -85,6 +86,16 @@ impl<'a> User<'a> {
         let line = format!("exec 2>&1; cd {}; {line}", dir.display());
         command.args([timeout, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
         Ok(command)
+    }
+
+    /// Runs one step of a script in `test/cases`, and returns its output. The script finds the host's address in `ADDRESS`.
+    pub fn run_step(&self, dir: &Path, script: &str, step: &str) -> anyhow::Result<String> {
+        let line = format!("ADDRESS={} '{}' {step}", self.host.ip(), checkout::path(script).display());
+        let output = self.shell_with_timeout(dir, &line, "10m")?.output()?;
+
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        ensure!(output.status.success(), "{step}: {text}");
+        Ok(text)
     }
 
     /// A script of `dashboard/e2e`, which starts at an administrator's link and has timeouts of its own.

@@ -36,13 +36,9 @@ fn run(platform: &Platform, user: &User<'_>, step: &str) {
 
 #[expect(clippy::print_stderr, reason = "shown when the test fails")]
 pub(crate) fn run_step(platform: &Platform, user: &User<'_>, script: &str, step: &str) {
-    let script = checkout::path(script);
-    let line = format!("ADDRESS={} '{}' {step}", platform.cluster.host(0).ip(), script.display());
     let started_at = Instant::now();
-    let output = user.shell_with_timeout(&platform.cluster.dir(), &line, "10m").unwrap().output().unwrap();
-
-    eprintln!("# {step}: {:.1?}\n{}", started_at.elapsed(), String::from_utf8_lossy(&output.stdout));
-    assert!(output.status.success(), "{step}");
+    let output = user.run_step(&platform.cluster.dir(), script, step).unwrap();
+    eprintln!("# {step}: {:.1?}\n{output}", started_at.elapsed());
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod growth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use flynn_harness::{ClusterOptions, NetworkOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, DatabaseApp, Fault, Platform, User, under_load, while_writing};
 use flynn_test_support::checkout;
@@ -16,6 +16,7 @@ use flynn_types::controller::{RunState, ScheduledRun};
 
 use self::growth::{Sample, Series};
 
+const FULL_MINUTES: u64 = 60;
 const ROUND_TRIP_DURATION: Duration = Duration::from_millis(20);
 const LOSS_PERCENT: u8 = 1;
 /// The pause between two requests of a client. Three hosts with their databases leave little of two cores.
@@ -29,6 +30,8 @@ const TASKS: [&str; 3] = ["deploy", "preview", "back_up"];
 const FAULTS: [Fault; 3] = [Fault::Partition, Fault::PowerCut, Fault::Drain];
 /// After so many rounds, each fault has followed each task.
 const MIN_ROUNDS: usize = TASKS.len() * FAULTS.len();
+/// With fewer samples, a fault that falls into only one half of them looks like growth.
+const MIN_SAMPLES: usize = 2 * MIN_ROUNDS;
 
 struct Soak<'a> {
     platform: &'a Platform,
@@ -38,14 +41,7 @@ struct Soak<'a> {
 
 impl Soak<'_> {
     fn step(&self, step: &str) -> anyhow::Result<String> {
-        let cluster = &self.platform.cluster;
-        let script = checkout::path("test/cases/soak/steps");
-        let line = format!("ADDRESS={} '{}' {step}", cluster.host(0).ip(), script.display());
-        let output = self.user.shell_with_timeout(&cluster.dir(), &line, "10m")?.output()?;
-
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(output.status.success(), "{step}: {text}");
-        Ok(text)
+        self.user.run_step(&self.platform.cluster.dir(), "test/cases/soak/steps", step)
     }
 
     fn do_task(&self, task: &str, round: usize) -> anyhow::Result<()> {
@@ -59,8 +55,7 @@ impl Soak<'_> {
     fn choose_host(&self, fault: Fault, round: usize) -> anyhow::Result<usize> {
         let mut primaries = vec!["postgres"];
         primaries.extend(self.shop.instances.values().map(String::as_str));
-        let state = self.platform.instance(primaries[round % primaries.len()]).map_err(anyhow::Error::msg)?;
-        let host = self.platform.host_of(&state.primary.context("there is no primary")?);
+        let host = self.platform.host_of_primary(primaries[round % primaries.len()])?;
 
         let is_allowed = host != 0 || matches!(fault, Fault::Partition);
         Ok(if is_allowed { host } else { 1 + round % 2 })
@@ -70,24 +65,11 @@ impl Soak<'_> {
     fn strike(&self, fault: Fault, round: usize) -> anyhow::Result<()> {
         let host = self.choose_host(fault, round)?;
         let pauses = self.shop.strike_host(fault, host);
-        if pauses.is_err() {
-            self.bring_back(host)?;
-        }
         self.shop.wait_until_whole()?;
         eprintln!("host {host}: {:.1?}", pauses?);
 
         // The job on the struck host was left out so far. After a partition, it still knows what it has written.
         self.shop.check_writes_across(|| Ok(())).map(drop)
-    }
-
-    /// Ends a fault whose check has failed, so that the further rounds have all hosts.
-    fn bring_back(&self, index: usize) -> anyhow::Result<()> {
-        let host = self.platform.cluster.host(index);
-        host.heal()?;
-        if !host.is_up() {
-            host.start()?;
-        }
-        self.shop.run(&format!("flynn-host drain --undo {} || true", host.id())).map(drop)
     }
 
     /// Returns the sample of each round.
@@ -166,7 +148,7 @@ mod long {
     #[test]
     #[expect(clippy::print_stderr, reason = "the amounts are a result")]
     fn a_cluster_that_is_used_and_struck_for_an_hour_loses_no_write_and_stops_growing() {
-        let minutes = std::env::var("FLYNN_TEST_MINUTES").map_or(60, |text| text.parse().unwrap());
+        let minutes = std::env::var("FLYNN_TEST_MINUTES").map_or(FULL_MINUTES, |text| text.parse().unwrap());
         let platform = distant_hosts();
         let user = User::at(&platform).unwrap();
 
@@ -196,10 +178,11 @@ mod long {
         let all_series = Series::of(&samples);
         for series in &all_series {
             eprintln!("{series}");
-            if series.is_growing() {
+            if samples.len() >= MIN_SAMPLES && series.is_growing() {
                 failures.0.push(format!("still growing: {series}"));
             }
         }
+        assert!(minutes < FULL_MINUTES || samples.len() >= MIN_SAMPLES, "too few rounds to judge growth");
         assert_eq!(writes.lost(&platform, &notes).unwrap(), [0_u64; 0]);
         assert!(all_series.iter().any(|series| series.is_of("host1: flynn-host daemon")), "the daemon has restarted");
         assert!(failures.0.is_empty(), "{}", failures.0.join("\n"));
