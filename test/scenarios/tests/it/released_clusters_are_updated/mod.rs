@@ -1,6 +1,8 @@
 //! Three hosts of an earlier release are updated by the steps of the production guide. `script/test-update` builds that
 //! release, and runs these tests.
 
+mod team_app;
+
 use std::path::Path;
 
 use flynn_harness::wait_until;
@@ -9,6 +11,7 @@ use flynn_types::controller::App;
 use http::Method;
 use serde_json::Value;
 
+use self::team_app::TeamApp;
 use crate::components_are_confined::{a_router_has_none_of_its_hosts_rights, wait_until_workers_use_their_role};
 use crate::servers_are_installed::{FIRST, SECOND};
 use crate::users_push_code::{Repository, assert_contains};
@@ -167,6 +170,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     let (repository, shop) = push_shop(&servers, &user);
     let bridge_address = servers.run(1, BRIDGE_ADDRESS).unwrap();
     let diary = push_diary(&servers, &user);
+    let team_app = has_instances().then(|| TeamApp::create(platform, &user));
     servers.release(FIRST).unwrap();
     repository.run("flynn cluster backup --file ../backup.tar");
     let ((state, load), writes) = while_writing(platform, &shop, &HOSTS, |writer| {
@@ -194,6 +198,9 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     a_router_has_none_of_its_hosts_rights(platform);
     deploy(&servers, &repository, "after");
     volumes_and_databases_are_adopted(&diary);
+    if let Some(app) = &team_app {
+        app.check_after_update();
+    }
     engines_are_available_and_backed_up(&repository);
     tokens_and_accounts_are_available(&repository);
     repository.run(
