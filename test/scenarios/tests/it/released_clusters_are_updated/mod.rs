@@ -18,6 +18,8 @@ use crate::users_push_code::{Repository, assert_contains};
 
 const HOSTS: [usize; 3] = [0, 1, 2];
 const BRIDGE_ADDRESS: &str = "ip -4 address show flynnbr0 | grep -o 'inet [0-9./]*'";
+/// The client of c1e8124 prints this for a backup that it could use, and fails anyway, because it has restored nothing.
+const CHECK_PASSED: &str = "This is a complete backup";
 /// Names the directory with the release's `bin`, `images` and `layers`.
 const RELEASE_DIR: &str = "FLYNN_RELEASED_DIR";
 
@@ -112,24 +114,35 @@ fn engines_are_available_and_backed_up(repository: &Repository<'_>) {
     if !has_instances() {
         repository.run("flynn resource move postgres");
     }
+
+    // The client of c1e8124 only checks a file, so today's client has to restore it.
+    let only_checks = repository.run("../old-flynn help cluster").contains("cluster restore [--file");
+    let old_restore = if only_checks { "../old-flynn cluster restore" } else { "../old-flynn cluster restore -q -y" };
     repository.run(
         "../old-flynn resource add redis; ../old-flynn redis redis-cli SET fish eel
          ../old-flynn cluster backup -q --file ../engines.tar
-         ../old-flynn redis redis-cli DEL fish; ../old-flynn pg psql -- -c 'DROP TABLE orders'
-         ../old-flynn cluster restore -q -y --file ../engines.tar",
+         ../old-flynn redis redis-cli DEL fish; ../old-flynn pg psql -- -c 'DROP TABLE orders'",
     );
+    let restore = format!("{old_restore} --file ../engines.tar");
+    if only_checks {
+        assert_contains(&repository.refused(&restore), &[CHECK_PASSED]);
+        repository.run("flynn cluster restore -q -y --file ../engines.tar");
+    } else {
+        repository.run(&restore);
+    }
     let read = "flynn redis redis-cli GET fish; flynn pg psql -- -c 'SELECT *, version() FROM orders'";
     assert_contains(&repository.run(read), &["eel", "4711", "PostgreSQL 17"]);
 
     repository
         .run("flynn backup run; flynn backup download -q --file ../stored.tar; flynn redis redis-cli SET fish cod");
-    let restore = "../old-flynn cluster restore -q -y --file ../stored.tar";
+    let restore = format!("{old_restore} --file ../stored.tar");
     if has_instances() {
-        repository.run(restore);
+        repository.run(&restore);
         assert_contains(&repository.run(read), &["eel", "4711"]);
     } else {
         // This client would restore only a part of a current archive, so it has to refuse it.
-        repository.refused(restore);
+        let output = repository.refused(&restore);
+        assert!(!output.contains(CHECK_PASSED) && !output.contains("usage:"), "{output}");
         assert_contains(&repository.run(read), &["cod", "4711"]);
     }
 }
