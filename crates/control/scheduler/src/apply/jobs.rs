@@ -225,9 +225,8 @@ impl World {
                 kind.exits.pop_front();
             }
         }
-        if !confirmed {
-            self.forget_pending_volumes(index);
-        }
+        // A volume that the host has not confirmed is kept too. A host that only hangs may still create it, and it would then
+        // replace the volume of the job's successor, because the newer one counts.
         self.release_volumes(index);
         self.set_phase(index, Phase::Stopped);
     }

@@ -119,20 +119,6 @@ impl World {
         }
     }
 
-    /// Forgets the volumes that a job's host has not confirmed. Its replacement would otherwise wait for data that may not exist.
-    pub(super) fn forget_pending_volumes(&mut self, index: JobIndex) {
-        let is_pending =
-            |mount: &Mount| self.volumes.find(&mount.id).is_some_and(|it| it.state == VolumeState::Pending);
-        let (pending, existing): (Vec<_>, _) = self.jobs[index].volumes.iter().cloned().partition(is_pending);
-        if pending.is_empty() {
-            return;
-        }
-
-        self.jobs[index].volumes = existing;
-        self.drop_new_volumes(self.jobs[index].uuid, &pending);
-        self.retry_waiting();
-    }
-
     /// Releases the volumes of a failed start. Forgets the new ones: the host reports them if it did create them.
     pub(super) fn drop_new_volumes(&mut self, job: JobUuid, volumes: &[Mount]) {
         for mount in volumes {

@@ -81,22 +81,6 @@ fn a_temporary_volume_that_is_newer_than_a_listing_is_not_taken_for_deleted() {
 }
 
 #[test]
-fn a_job_whose_first_volume_was_never_created_starts_elsewhere_when_its_host_is_gone() {
-    let mut cluster = Cluster::new(1);
-    cluster.host("host1").reachable = false;
-    cluster.put(data(formation("shop", "r1", &[("db", 1)]), "db"));
-    cluster.run(Duration::from_millis(500));
-
-    cluster.host("host1").shutting_down = true;
-    cluster.discovery("host1");
-    power_cut(&mut cluster, "host1");
-    cluster.add_host("host2", &[]);
-    cluster.run(Duration::from_secs(60));
-
-    assert_eq!(cluster.spread("shop", "r1", "db"), [("host2".into(), 1)], "{:?}", cluster.reasons());
-}
-
-#[test]
 fn a_host_that_vanished_is_given_up_as_soon_though_each_check_takes_longer() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));

@@ -383,6 +383,31 @@ fn a_decommissioned_volume_is_replaced_by_an_empty_one() {
     assert_ne!(volumes(&cluster, "pg", "r1"), volume);
 }
 
+/// A host that only hangs may still create the volume. It would then be newer than a replacement, and take its place.
+#[test]
+fn a_job_waits_for_a_volume_that_a_lost_host_has_not_confirmed_until_it_is_decommissioned() {
+    let mut cluster = Cluster::new(1);
+    cluster.host("host1").reachable = false;
+    cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
+    cluster.run(Duration::from_millis(500));
+
+    cluster.host("host1").shutting_down = true;
+    cluster.discovery("host1");
+    cluster.host("host1").registered = false;
+    cluster.discovery("host1");
+    cluster.add_host("host2", &[]);
+    cluster.run(Duration::from_secs(60));
+    assert_eq!(cluster.count("pg", "r1", "db"), 0);
+
+    let volume = cluster.controller.volumes.keys().next().unwrap().clone();
+    let reason = cluster.reasons().concat();
+    assert!(reason.contains(&volume) && reason.contains("decommission the volume"), "{reason}");
+
+    decommission(&mut cluster, &volume);
+    cluster.run(Duration::from_secs(5));
+    assert_eq!(cluster.spread("pg", "r1", "db"), [("host2".into(), 1)]);
+}
+
 #[test]
 fn a_job_waits_while_its_volume_moves() {
     let mut cluster = Cluster::new(1);
