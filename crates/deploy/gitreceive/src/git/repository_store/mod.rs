@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `/repos/ID/manifest.json` | [`Manifest`]: the packs and refs |
 //! | `/repos/ID/FILE.pack` | the objects of one push, or of several after a compaction |
-//! | `/repos/ID.tar` | the whole repository until its next push, as the Go implementation has written it |
+//! | `/repos/ID.tar` | the repository as the Go implementation has written it; a full compaction deletes it |
 //!
 //! **Invariant:** the manifest changes only by compare-and-swap, so no concurrent push is lost.
 //! **Invariant:** a pack is complete before the manifest lists it, and is deleted only once it is unlisted.
