@@ -80,7 +80,7 @@ impl<'a> TeamApp<'a> {
             "flynn pg psql -- -c 'DROP TABLE sales'; flynn mysql console -- -e 'DROP TABLE stock'
              flynn redis redis-cli DEL basket",
         );
-        self.repository.run(&format!("flynn cluster restore -q -y --backup {} --app till", self.backup_id));
+        self.repository.run(&format!("flynn cluster restore -y --backup {} --app till", self.backup_id));
         self.wait_for_data();
 
         // The further restores of the scenario would otherwise load both generations of the databases.
