@@ -24,6 +24,7 @@ pub(crate) fn check_machine(options: &Options, is_command: bool) -> anyhow::Resu
         overlay_device: OVERLAY_DEVICE.to_owned(),
         pool: options.zpool_name.clone(),
         uses_zfs: options.uses_zfs()?,
+        is_opening_pool: !is_command,
         is_encrypted: !options.no_encryption,
         state_dir: options.state_dir(),
         has_run: options.has_run(),

@@ -187,7 +187,7 @@ impl Report {
     fn check_storage(&mut self, machine: &Machine, options: &HostOptions) {
         let pool = &options.pool;
         match &machine.zfs {
-            Some(zfs) if options.uses_zfs => self.check_zfs(zfs, machine.memory_bytes, pool),
+            Some(zfs) if options.uses_zfs => self.check_zfs(zfs, machine.memory_bytes, options),
             Some(zfs) if zfs.disks.is_some() => self.warn(
                 format!("the pool {pool} is not used, because this host stores its volumes in plain folders"),
                 "to use the pool, drain and remove this host, then set it up again with install-flynn --clean --zpool-create-device",
@@ -204,10 +204,12 @@ impl Report {
         }
     }
 
-    fn check_zfs(&mut self, zfs: &Zfs, memory_bytes: u64, pool: &str) {
+    fn check_zfs(&mut self, zfs: &Zfs, memory_bytes: u64, options: &HostOptions) {
+        let pool = &options.pool;
         let has_unstable_name =
             |disk: &String| ["sd", "vd", "xvd", "nvme"].iter().any(|it| disk.starts_with(&format!("/dev/{it}")));
         match &zfs.disks {
+            None if options.is_opening_pool => {}
             None => self.warn(
                 format!("the pool {pool} is not imported; a new host would create it on a file"),
                 format!("zpool import {pool}, or: zpool create {pool} mirror /dev/disk/by-id/ONE /dev/disk/by-id/TWO"),
@@ -274,6 +276,7 @@ mod tests {
             overlay_device: "flannel.1".into(),
             pool: "flynn-default".into(),
             uses_zfs: true,
+            is_opening_pool: false,
             is_encrypted: false,
             state_dir: "/".into(),
             ports: Vec::new(),

@@ -23,6 +23,8 @@ pub struct HostOptions {
     pub pool: String,
     /// Whether the daemon stores its volumes in ZFS, or will at its first start.
     pub uses_zfs: bool,
+    /// Whether the daemon is importing or creating the pool at this moment. It reports a failure of that itself.
+    pub is_opening_pool: bool,
     pub is_encrypted: bool,
     pub state_dir: PathBuf,
     pub has_run: bool,
