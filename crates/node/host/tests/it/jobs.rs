@@ -208,9 +208,15 @@ async fn a_host_with_a_full_start_queue_returns_429() {
         let client = host.client.clone();
         async move { client.add_job(&blocked_job(&format!("host1-{n}"))).await }
     };
-    let added: Vec<_> = futures_util::stream::iter(0..1100).map(add).buffer_unordered(100).collect().await;
-    let refused: Vec<_> = added.into_iter().filter_map(Result::err).map(|err| err.status()).collect();
-    assert_eq!(refused, vec![Some(429); 1100 - 1025], "one starts, 1024 wait");
+
+    // With more requests at once, an emulated machine answers some of them only after the client's timeout.
+    let added: Vec<_> = futures_util::stream::iter(0..1100).map(add).buffer_unordered(20).collect().await;
+    let errors: Vec<_> = added.into_iter().filter_map(Result::err).collect();
+    for error in &errors {
+        assert_eq!(error.status(), Some(429), "{error}");
+    }
+    assert_eq!(errors.len(), 1100 - 1025, "one starts, 1024 wait");
+
     let refused = host.json("PUT", "/host/jobs/host1-more", &serde_json::to_value(job("")).unwrap()).await;
     let text = "maximum concurrent AddJob calls running, try again later";
     assert_eq!(refused.error(), (429, "ratelimited".into(), text.into()));
