@@ -48,6 +48,12 @@ pub async fn create(
 
 /// Does the work of [`create`] in the caller's transaction. The caller holds the app's lock.
 pub async fn begin(change: &mut Change, caller: &Caller, app: &App, release: Release) -> Result<Deployment> {
+    // The table's index does not cover this. A deployment that hands a volume over runs no job for a while, so a second one would
+    // be stored as finished, and would switch the release under it.
+    if store::deployment::has_unfinished(change.sql(), app.uuid()?).await? {
+        return Err(invalid("", IN_PROGRESS));
+    }
+
     attachments::settle(change.sql(), app).await?;
     history::catch_up(change.sql(), app).await?;
 
@@ -61,9 +67,7 @@ pub async fn begin(change: &mut Change, caller: &Caller, app: &App, release: Rel
     let status = if nothing_runs { DeploymentStatus::Complete } else { DeploymentStatus::Pending };
     let deployment = Deployment { status: Some(status), ..deployment };
     let kind = kind(old.as_ref(), &release);
-    let inserted = store::deployment::insert(change.sql(), &deployment, kind, nothing_runs).await;
-    let deployment =
-        inserted.map_err(|err| if err.is_constraint("isolate_deploys") { invalid("", IN_PROGRESS) } else { err })?;
+    let deployment = store::deployment::insert(change.sql(), &deployment, kind, nothing_runs).await?;
 
     if nothing_runs {
         make_current(change, app, &release).await?;

@@ -65,6 +65,28 @@ async fn a_deployment_is_recorded_and_enqueued() {
 }
 
 #[tokio::test]
+async fn a_rollback_is_refused_while_a_deployment_has_stopped_the_old_jobs() {
+    let controller = Controller::start().await;
+    let app = controller.app("shop").await;
+    let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;
+    let earlier = controller.release(&app, &["web"]).await;
+    let current = controller.release(&app, &["web"]).await;
+    let next = controller.release(&app, &["web"]).await;
+    let formation = format!("/apps/shop/formations/{}", current.id);
+
+    deploy(&current.id).await.json::<Deployment>();
+    controller.put(&formation, &json!({ "processes": { "web": 1 } })).await;
+    let pending: Deployment = deploy(&next.id).await.json();
+
+    // The worker does this before it hands a volume to the new job.
+    controller.put(&formation, &json!({ "processes": { "web": 0 } })).await;
+
+    deploy(&earlier.id).await.error(400, "Cannot create deploy, there is already one in progress for this app.");
+    assert_eq!(controller.get("/apps/shop").await.json::<App>().release_id, current.id);
+    assert_eq!(controller.get("/apps/shop/deployments").await.json::<Vec<Deployment>>()[0], pending);
+}
+
+#[tokio::test]
 async fn invalid_deployments_are_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
