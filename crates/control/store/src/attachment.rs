@@ -21,6 +21,8 @@ pub enum Link {
 pub struct StoredAttachment {
     pub app_id: String,
     pub attachment: ResourceAttachment,
+    /// The prefixes that the resource's variables had in this app before it was renamed.
+    pub former_names: Vec<String>,
     pub link: Link,
     pub credentials: Credentials,
 }
@@ -38,13 +40,14 @@ fn stored(row: &PgRow) -> sqlx::Result<StoredAttachment> {
         name: row.try_get("name")?,
         is_main: is_main.unwrap_or(false),
     };
-    Ok(StoredAttachment { app_id: row.id("app_id")?, attachment, link, credentials: credentials(row)? })
+    let former_names = row.try_get("former_names")?;
+    Ok(StoredAttachment { app_id: row.id("app_id")?, attachment, former_names, link, credentials: credentials(row)? })
 }
 
 /// Returns all present and former attachments, oldest first.
 pub async fn of_apps(sql: &mut PgConnection, apps: &[AppUuid]) -> Result<Vec<StoredAttachment>> {
     let rows = sqlx::query(
-        "SELECT r.*, l.app_id, l.name, l.is_main, p.name AS provider_name, c.database_passwords,
+        "SELECT r.*, l.app_id, l.name, l.former_names, l.is_main, p.name AS provider_name, c.database_passwords,
            num_nonnulls(l.deleted_at, r.deleted_at) > 0 AS is_detached,
            ARRAY(SELECT app_id FROM app_resources a WHERE a.resource_id = r.resource_id AND a.deleted_at IS NULL) AS app_ids
          FROM app_resources l JOIN resources r USING (resource_id) JOIN providers p USING (provider_id)
@@ -62,10 +65,13 @@ pub async fn first_user(sql: &mut PgConnection, resource_id: uuid::Uuid) -> Resu
     Ok(id.map(AppUuid))
 }
 
+/// Stores an attachment, and remembers the name that it replaces.
 pub async fn save(sql: &mut PgConnection, app_id: AppUuid, attachment: &ResourceAttachment) -> Result<()> {
     let upsert = sqlx::query(
-        "INSERT INTO app_resources (app_id, resource_id, name, is_main) VALUES ($1, $2, $3, $4)
-         ON CONFLICT (app_id, resource_id) DO UPDATE SET name = excluded.name, is_main = excluded.is_main, deleted_at = NULL",
+        "INSERT INTO app_resources AS present (app_id, resource_id, name, is_main) VALUES ($1, $2, $3, $4)
+         ON CONFLICT (app_id, resource_id) DO UPDATE SET name = excluded.name, is_main = excluded.is_main, deleted_at = NULL,
+           former_names = ARRAY(SELECT DISTINCT former FROM unnest(present.former_names || present.name) former
+                                WHERE former NOT IN ('', excluded.name))",
     );
     let upsert = upsert.bind(app_id).bind(id::parse_uuid(&attachment.resource.id)?);
     upsert.bind(&attachment.name).bind(attachment.is_main).execute(sql).await?;

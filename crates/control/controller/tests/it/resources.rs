@@ -2,8 +2,8 @@ use std::sync::{Arc, Mutex};
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use flynn_test_controller::Controller;
-use flynn_types::controller::{EventType, Provider, Resource};
+use flynn_test_controller::{Company, Controller, id_of};
+use flynn_types::controller::{EventType, Provider, Release, Resource};
 use serde_json::{Value, json};
 
 /// The requests that a provider received, oldest first.
@@ -110,4 +110,50 @@ async fn resources_are_provisioned_shared_and_deprovisioned() {
             controller.put(path, &json!({ "external_id": "/r/9", "env": { "A": "b" }, "apps": ["one"] })).await.json();
         assert_eq!((recorded.external_id.as_str(), recorded.apps.len()), ("/r/9", 1));
     }
+}
+
+#[tokio::test]
+async fn a_person_renames_a_database_and_its_former_variables_go_away() {
+    let company = Company::new().await;
+    let controller = &company.controller;
+    let path = "/providers/db/resources/33333333-3333-3333-3333-333333333333";
+    let env = json!({ "HOST": "server", "PASSWORD": "f00d", "URL": "db://f00d@server" });
+    controller.put(path, &json!({ "external_id": "2", "env": env })).await.json::<Value>();
+
+    let attach_as = async |name: &str| {
+        controller.put(&format!("{path}/apps/shop?as={name}"), &Value::Null).await.json::<Value>();
+    };
+    let current_release = async || controller.get("/apps/shop/release").await.json::<Release>();
+    let use_release = async |id: &str| {
+        controller.put("/apps/shop/release", &json!({ "id": id })).await.json::<Value>();
+    };
+    // Clients make a release by copying the current one, with the variables of its resources.
+    let store_copy = async |mut release: Release| {
+        release.id.clear();
+        let id = id_of(&controller.post("/releases", &serde_json::to_value(release).unwrap()).await);
+        use_release(&id).await;
+        id
+    };
+    let names_with_password = async || {
+        let mut env = current_release().await.env;
+        env.retain(|_, value| value.contains("f00d"));
+        env.into_keys().collect::<Vec<_>>()
+    };
+
+    attach_as("ONE").await;
+    let first_release = store_copy(current_release().await).await;
+    attach_as("TWO").await;
+    assert_eq!(names_with_password().await, ["TWO_PASSWORD", "TWO_URL"]);
+
+    let mut release = current_release().await;
+    release.env.insert("ONE_URL".into(), "db://f00d@server".into());
+    store_copy(release).await;
+    attach_as("THREE").await;
+    assert_eq!(names_with_password().await, ["ONE_URL", "THREE_PASSWORD", "THREE_URL"], "the person's own stays");
+
+    use_release(&first_release).await;
+    assert_eq!(names_with_password().await, ["THREE_PASSWORD", "THREE_URL"], "after a rollback");
+
+    controller.delete(&format!("{path}/apps/shop")).await.json::<Value>();
+    assert_eq!(names_with_password().await, [""; 0], "after a detachment");
 }

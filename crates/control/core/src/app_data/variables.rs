@@ -14,11 +14,13 @@ use super::passwords::Replacements;
 type Env = BTreeMap<String, String>;
 
 pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
-    let known = || stored.iter().filter(|it| it.link != Link::Undecided).map(|it| &it.attachment);
+    let known = || stored.iter().filter(|it| it.link != Link::Undecided);
 
+    // A slot is a provider with a prefix under which a release may have copies.
     let mut slots = BTreeSet::new();
-    for attachment in known() {
-        slots.extend(["", attachment.name.as_str()].map(|prefix| (&attachment.provider_name, prefix)));
+    for StoredAttachment { attachment, former_names, .. } in known() {
+        let prefixes = former_names.iter().map(String::as_str).chain(["", &attachment.name]);
+        slots.extend(prefixes.map(|prefix| (&attachment.provider_name, prefix)));
     }
 
     // The copies of a resource that was detached before a rotation have its old password. The new one serves only to find them.
@@ -28,7 +30,8 @@ pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
     to_present.apply(&mut comparable);
 
     for (provider, prefix) in slots {
-        if let Some(copied) = copied_into(&comparable, prefix, known().filter(|it| it.provider_name == *provider)) {
+        let candidates = known().map(|it| &it.attachment).filter(|it| it.provider_name == *provider);
+        if let Some(copied) = copied_into(&comparable, prefix, candidates) {
             let copies = copied.variables_as(prefix);
             comparable.retain(|name, value| copies.get(name) != Some(value));
         }
@@ -77,7 +80,13 @@ mod tests {
             ResourceAttachment { name: name.into(), is_main: name.is_empty(), ..ResourceAttachment::default() };
         let env = [("HOST", "server"), ("USER", id), ("PASSWORD", id), ("URL", id)];
         attachment.resource.env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        StoredAttachment { app_id: String::new(), attachment, link, credentials: Default::default() }
+        StoredAttachment {
+            app_id: String::new(),
+            attachment,
+            former_names: Vec::new(),
+            link,
+            credentials: Default::default(),
+        }
     }
 
     fn applied(stored: &[StoredAttachment], mut env: Env) -> Env {
