@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use flynn_types::controller::{Release, release_meta};
+use flynn_types::resource::SHM_SIZE;
 
 const MAX_NAMES: usize = 4;
 
@@ -17,7 +18,11 @@ pub(super) fn of(before: &Release, after: &Release) -> String {
         };
     }
 
-    let (old, new) = (variables(before), variables(after));
+    // The shared memory of a process type is stored as a variable, but people set it as a limit.
+    let (mut old, mut new) = (variables(before), variables(after));
+    for variables in [&mut old, &mut new] {
+        variables.retain(|(name, kind, _)| *name != SHM_SIZE || kind.is_empty());
+    }
     let set: BTreeSet<_> = new.difference(&old).map(|(name, ..)| *name).collect();
     let unset: BTreeSet<_> = old.difference(&new).map(|(name, ..)| *name).filter(|name| !set.contains(name)).collect();
     match (set.is_empty(), unset.is_empty()) {
@@ -29,13 +34,12 @@ pub(super) fn of(before: &Release, after: &Release) -> String {
 
     let kinds = before.processes.keys().chain(after.processes.keys()).map(String::as_str);
     let changed: BTreeSet<_> = kinds.filter(|kind| before.processes.get(*kind) != after.processes.get(*kind)).collect();
-    let has_new_limits = |kind: &&str| {
-        before
-            .processes
-            .get(*kind)
-            .zip(after.processes.get(*kind))
-            .is_some_and(|(old, new)| old.resources != new.resources)
-    };
+    let has_new_limits =
+        |kind: &&str| {
+            before.processes.get(*kind).zip(after.processes.get(*kind)).is_some_and(|(old, new)| {
+                old.resources != new.resources || old.env.get(SHM_SIZE) != new.env.get(SHM_SIZE)
+            })
+        };
     if changed.is_empty() {
         "Redeploy".to_owned()
     } else if changed.iter().all(has_new_limits) {
@@ -57,5 +61,23 @@ fn list(names: &BTreeSet<&str>) -> String {
     match names.len().saturating_sub(MAX_NAMES) {
         0 => shown,
         more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_person_who_sets_the_shared_memory_sees_a_change_of_limits() {
+        let mut before = Release::default();
+        before.processes.entry("web".to_owned()).or_default();
+
+        let mut after = before.clone();
+        after.processes.get_mut("web").unwrap().env.insert(SHM_SIZE.to_owned(), "1GB".to_owned());
+        assert_eq!(of(&before, &after), "Set the limits of web");
+
+        after.env.insert(SHM_SIZE.to_owned(), "2GB".to_owned());
+        assert_eq!(of(&before, &after), "Set FLYNN_SHM_SIZE");
     }
 }
