@@ -34,11 +34,13 @@ impl Plan<'_> {
             planned.databases += usize::from(action.is_loaded());
             planned.details.extend(describe_database(app, role, action));
         }
-        for volume in app.saved.volumes.iter().filter(|_| app.existing().is_some()) {
+        let fate_of_volumes = match app.existing() {
+            Some(_) => "is replaced. Its present files stay in a detached volume",
+            None => "is loaded from the backup",
+        };
+        for volume in &app.saved.volumes {
             let (path, job_type, number) = (&volume.path, &volume.job_type, volume.number);
-            planned.details.push(format!(
-                "The volume at {path} of {job_type}.{number} is replaced. Its present files stay in a detached volume."
-            ));
+            planned.details.push(format!("The volume at {path} of {job_type}.{number} {fate_of_volumes}."));
         }
         for path in &app.saved.missing_volumes {
             planned.details.push(format!("The backup lacks the files of the volume at {path}."));

@@ -358,6 +358,18 @@ fn the_plan_names_everything_that_it_replaces_or_spares() {
 }
 
 #[test]
+fn the_plan_names_the_volumes_of_an_app_that_is_new_here() {
+    let case = Case::new(|it| {
+        let volume = SavedVolume { job_type: "web".into(), number: 1, path: "/data".into(), ..SavedVolume::default() };
+        it.saved[0].volumes.push(volume);
+    });
+
+    let planned = case.with_plan(|plan| plan.describe(&case.live)).apps.remove(0);
+    assert_eq!(planned.fate, RestoreAction::Created);
+    assert_eq!(planned.details.last().unwrap(), "The volume at /data of web.1 is loaded from the backup.");
+}
+
+#[test]
 fn an_app_that_has_moved_to_another_team_does_not_bring_its_former_project_along() {
     for (team, joins) in [("web", true), ("other", false)] {
         let mut case = Case::new(|it| it.saved[0].project = Some(Membership::default()));
