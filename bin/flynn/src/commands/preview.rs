@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use flynn_controller_client::Client;
-use flynn_types::preview::{PreviewData, PreviewSettings, PreviewState, Previews, StatusToken};
+use flynn_types::preview::{PreviewData, PreviewSettings, PreviewState, Previews, SEED_HAS_FAILED, StatusToken};
 
 use super::operation::OUTAGE_TIMEOUT;
 use crate::context::Context;
@@ -208,6 +208,16 @@ async fn follow(controller: &Client, app: &str, name: &str) -> Result<(), Failur
         let all = poll(controller, app).await?;
         let preview = all.previews.iter().find(|preview| preview.name == name);
         let preview = preview.ok_or_else(|| Failure::new(format!("the preview {name} was deleted")))?;
+
+        // A failed seed is not made again before the next night.
+        let has_failed_seed = all.seed.copied_at.is_none() && !all.seed.is_refreshing;
+        if preview.detail == SEED_HAS_FAILED && has_failed_seed {
+            return Err(failure(&format!(
+                "the preview {name} waits for a seed, which has failed: {}\n\
+                 `flynn preview seed` tries again, and the preview then continues.",
+                all.seed.error.trim_end()
+            )));
+        }
 
         let line = match preview.state {
             PreviewState::Ready => return output::print_line(&preview.url),

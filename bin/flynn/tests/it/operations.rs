@@ -139,3 +139,23 @@ async fn creating_a_preview_outlasts_a_restart_of_the_controller() {
     let message = "The preview cart is requested, and continues if you leave.\n";
     output.assert_eq(0, "https://shop-cart.example.com\n", message);
 }
+
+#[tokio::test]
+async fn creating_a_preview_ends_with_the_reason_when_its_seed_has_failed() {
+    let detail = "the seed has failed, and `flynn preview seed` tries again";
+    let state = |is_refreshing: bool, error: &str| {
+        let seed = json!({ "is_refreshing": is_refreshing, "error": error });
+        json!({ "previews": [{ "name": "cart", "state": "waiting", "detail": detail }], "seed": seed })
+    };
+    // While the seed is copied again, the preview still shows the earlier failure for a moment.
+    let responses = [json!({}), state(true, "an earlier failure"), state(false, "bin/mask exited with status 3")];
+    let script: &Script<'_> =
+        &[("POST /apps/shop/previews", &[json!({ "name": "cart" })]), ("GET /apps/shop/previews", &responses)];
+
+    let (output, _) = against(script, &["preview", "create", "cart"]).await;
+
+    let reason = "the preview cart waits for a seed, which has failed: bin/mask exited with status 3\n\
+                  `flynn preview seed` tries again, and the preview then continues.\n";
+    assert_eq!(output.status, 1);
+    assert!(output.stderr.ends_with(reason), "{}", output.stderr);
+}

@@ -17,6 +17,8 @@ pub const PARENT: &str = "preview.parent";
 pub const VARIABLE_PREFIX: &str = "FOR_PREVIEWS_";
 /// The variable with the commit that a preview runs.
 pub const COMMIT_VARIABLE: &str = "FLYNN_PREVIEW_COMMIT";
+/// The [`Preview::detail`] of a preview that waits although no seed is being made.
+pub const SEED_HAS_FAILED: &str = "the seed has failed, and `flynn preview seed` tries again";
 
 const MAX_PREVIEWS: u16 = 100;
 const MAX_DAYS: u16 = 90;

@@ -9,7 +9,7 @@ use flynn_projects::StoredProject;
 use flynn_store::{self as store, AppUuid, Change, HasUuid as _, Result};
 use flynn_types::controller::{App, Schedule};
 use flynn_types::operation::OperationState;
-use flynn_types::preview::PreviewState;
+use flynn_types::preview::{PreviewState, SEED_HAS_FAILED};
 use flynn_types::source::{BuildState, Source, SourceKind};
 use uuid::Uuid;
 
@@ -79,7 +79,7 @@ impl Lifecycle<'_> {
         } else if self.seeds.describe(self.parent).is_refreshing {
             Some("the seed is being copied".to_owned())
         } else {
-            Some("the seed has failed, and `flynn preview seed` tries again".to_owned())
+            Some(SEED_HAS_FAILED.to_owned())
         }
     }
 
