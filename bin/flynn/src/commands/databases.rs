@@ -162,6 +162,7 @@ impl<'a> Database<'a> {
         let name = env.get(variable).cloned().ok_or_else(|| {
             let what = if kind == "redis" { "server" } else { "database" };
             Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))
+                .hint(super::resource::FURTHER_DATABASE_HINT)
         })?;
         deploy::check_value_revealed(&controller, app, &name).await?;
         let tool_env = tool_env.iter().map(|name| Ok(((*name).to_owned(), required(&env, name)?.to_owned())));

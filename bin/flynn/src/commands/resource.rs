@@ -29,6 +29,10 @@ use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 use crate::{deploy, download, output, prompt};
 
+/// An app may have databases of an engine without having a main one.
+pub(super) const FURTHER_DATABASE_HINT: &str =
+    "`--resource NAME` chooses a database that `flynn resource` lists under a name";
+
 pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource add <provider>... [--as <name>] [--dedicated] [--memory <size>] [--cache]
                           [--no-wait] [--no-restart]

@@ -56,6 +56,10 @@ async fn undelete(controller: &Client, object: &DeletedObject, arguments: &Argum
     let (app, kind) = (&undeleted.app, &object.kind);
     if kind == DeletedObject::APP {
         output::message(&format!("{app} is back, and its jobs are starting."));
+        // The deletion has removed the git remote. Scripts compare the output, so they do not get this line.
+        if output::stderr_is_terminal() {
+            output::message(&format!("In its repository, `flynn -a {app} remote add` lets you push to it again."));
+        }
         return Ok(());
     }
     let release = deploy::redeploy(controller, app, &format!("Undelete {kind}")).await?;

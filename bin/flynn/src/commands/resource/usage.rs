@@ -67,7 +67,10 @@ async fn main_postgres(controller: &Client, app: &str) -> Result<Resource, Failu
     let name = env.get("PGDATABASE");
     let resources = controller.resources(app).await?;
     let found = resources.into_iter().find(|resource| name.is_some() && resource.env.get("PGDATABASE") == name);
-    found.ok_or_else(|| Failure::new("No postgres database found. Provision one with `flynn resource add postgres`"))
+    found.ok_or_else(|| {
+        Failure::new("No postgres database found. Provision one with `flynn resource add postgres`")
+            .hint(super::FURTHER_DATABASE_HINT)
+    })
 }
 
 async fn find(controller: &Client, app: &str, reference: Option<&str>) -> Result<(Resource, DatabaseUsage), Failure> {
