@@ -101,6 +101,11 @@ const PLAIN_MYSQL_LOAD: &str = r#"exec mysql "$@""#;
 const REFUSE_REPLACE: &str =
     "echo 'nothing was restored: this MySQL server is too old for --replace, so update the cluster first' >&2; exit 1";
 
+fn no_database(kind: &str) -> Failure {
+    let what = if kind == "redis" { "server" } else { "database" };
+    Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))
+}
+
 /// The database of an app, and how its tools are run.
 struct Database<'a> {
     controller: Client,
@@ -147,6 +152,9 @@ impl<'a> Database<'a> {
             }
             exit @ Failure::Exit(_) => exit,
         })?;
+        if !release.env.contains_key(variable) {
+            return Err(no_database(kind).hint(super::resource::FURTHER_DATABASE_HINT));
+        }
         Self::of(controller, app, release.env, variable, kind, tool_env).await
     }
 
@@ -159,11 +167,7 @@ impl<'a> Database<'a> {
         kind: &str,
         tool_env: &[&str],
     ) -> Result<Self, Failure> {
-        let name = env.get(variable).cloned().ok_or_else(|| {
-            let what = if kind == "redis" { "server" } else { "database" };
-            Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))
-                .hint(super::resource::FURTHER_DATABASE_HINT)
-        })?;
+        let name = env.get(variable).cloned().ok_or_else(|| no_database(kind))?;
         deploy::check_value_revealed(&controller, app, &name).await?;
         let tool_env = tool_env.iter().map(|name| Ok(((*name).to_owned(), required(&env, name)?.to_owned())));
         let tool_env = tool_env.collect::<Result<_, Failure>>()?;

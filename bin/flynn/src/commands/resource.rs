@@ -1,6 +1,7 @@
 //! `flynn resource`
 
 mod add;
+mod attach;
 mod copy;
 mod credentials;
 mod relocate;
@@ -45,7 +46,7 @@ pub(super) const HELP: &str = "usage: flynn resource [-w] [--json]
        flynn resource read-only --remove <resource>
        flynn resource info <resource> [--json]
        flynn resource limit <resource> <name>=<val>...
-       flynn resource attach <resource> [--as <name>]
+       flynn resource attach <resource> [--as <name>] [--no-restart]
        flynn resource detach <resource>
        flynn resource promote <resource>
        flynn resource remove [-y] [--purge] <provider> [<resource>]
@@ -57,8 +58,9 @@ The first one is the main one, with DATABASE_URL. Others have a name before thei
 until `promote` makes them the main one. `add postgres redis` adds both with one deployment.
 
 A <resource> is an id, a name, or a provider for its main resource. `attach` shares a resource of
-another app: APP, APP/NAME or an id. `detach` keeps the data, and `remove` deletes the data
-after seven days, in which `flynn undelete` brings the resource back.
+another app: APP, APP/NAME or an id. With --as, it also renames one of this app. `detach` keeps
+the data, and `remove` deletes the data after seven days, in which `flynn undelete` brings the
+resource back.
 
 `clone` gives this app a copy of such a resource. `move` stops the app, copies its resource to a
 server of the newest version, and starts the app there. The old copy stays until you remove it.
@@ -84,7 +86,7 @@ Options:
   --memory=<size>  for each of those servers, such as 2GB
   --cache          a redis that evicts old keys, and neither saves nor replicates them
   --no-wait        return once the new jobs are up
-  --no-restart     leave the running jobs without the resource until the next deployment
+  --no-restart     leave the running jobs as they are until the next deployment
   -y, --yes        skip the confirmation prompt
   -w, --wide       with the names, as on a terminal
   --json           as JSON
@@ -105,7 +107,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["read-only"] => credentials::read_only(&controller, app, arguments).await,
         ["info"] => usage::show(context, reference, arguments.has("--json")).await,
         ["limit"] => usage::set_limits(context, reference, &arguments.values("<name>=<val>")).await,
-        ["attach"] => attach(&controller, app, reference.unwrap_or_default(), name).await,
+        ["attach"] => attach::run(&controller, app, arguments).await,
         ["detach"] => {
             let attachment = find(&controller, app, reference.unwrap_or_default()).await?;
             let release = detach(&controller, app, &attachment).await?;
@@ -304,15 +306,6 @@ async fn find_anywhere(controller: &Client, reference: &str) -> Result<Resource,
         }
     };
     Ok(resource)
-}
-
-async fn attach(controller: &Client, app: &str, reference: &str, name: &str) -> Result<(), Failure> {
-    attachments(controller, app).await?;
-    let resource = find_anywhere(controller, reference).await?;
-    controller.attach_resource(app, &resource, name, false).await?;
-    let release = deploy_attachments(controller, app, slice::from_ref(&resource), WaitUntil::Finished).await?;
-    output::message(&format!("Attached resource {}, created release {release}.", resource.id));
-    explain(controller, app, &resource.id).await
 }
 
 /// The release gets its own copy of the variables, which an older controller needs.

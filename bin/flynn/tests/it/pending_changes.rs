@@ -92,3 +92,24 @@ async fn a_person_sends_hidden_values_back_and_discards_a_mistake() {
     flynn(&rig, "env discard").await.data();
     assert_eq!(flynn(&rig, "env").await.data(), "A=1\nB=x=y\n");
 }
+
+#[tokio::test]
+async fn a_database_keeps_its_name_if_the_app_does_not_start_and_is_renamed_without_a_restart() {
+    let rig = Rig::start().await;
+    rig.scaled_shop().await;
+    let _: Value = rig.send(Method::POST, "/providers", &json!({ "name": "db", "url": "http://db.invalid" })).await;
+    let id = "11111111-1111-1111-1111-111111111111";
+    let resource = json!({ "external_id": "1", "env": { "URL": "db://server" } });
+    let _: Value = rig.send(Method::PUT, &format!("/providers/db/resources/{id}"), &resource).await;
+    flynn(&rig, &format!("resource attach {id} --as ONE --no-restart")).await.data();
+
+    // No scheduler starts the new job, so the deployment fails.
+    flynn(&rig, "deployment timeout 1").await.data();
+    let failed = flynn(&rig, "resource attach shop/ONE --as TWO").await;
+    assert!(failed.status == 1 && failed.stderr.contains("The resource keeps the name ONE."), "{}", failed.stderr);
+    assert_eq!(flynn(&rig, "env").await.data(), "A=1\nB=x=y\nONE_URL=db://server\n");
+
+    flynn(&rig, "resource attach shop/ONE --as TWO --no-restart").await.data();
+    assert_eq!(flynn(&rig, "env").await.data(), "A=1\nB=x=y\nTWO_URL=db://server\n");
+    assert!(flynn(&rig, "ps").await.stderr.ends_with("  Attach TWO\n"));
+}

@@ -121,6 +121,9 @@ fn check_against_cluster(description: &Description, service: &str, cluster: &Clu
 /// an apply would lead variables and further apps there.
 fn check_not_abandoned(description: &Description, app: &AppSpec, live: &LiveApp) -> Result<(), String> {
     let rename = |id: &str, name: &str| format!("`flynn -a {} resource attach {id} --as {name}`", live.name);
+    // The app may not start while no database has the name that its code reads.
+    let move_aside =
+        |id: &str, name: &str| format!("`flynn -a {} resource attach {id} --as {name} --no-restart`", live.name);
     let is_described = |attached: &str| description.databases.keys().any(|it| attachment_name(it) == attached);
 
     for (former, original) in &live.databases {
@@ -133,7 +136,7 @@ fn check_not_abandoned(description: &Description, app: &AppSpec, live: &LiveApp)
         let advice = match &names[..] {
             [] => continue,
             [name] => {
-                let free_the_name = live.databases.get(name).map(|copy| rename(&copy.id, &former_name(&copy.id)));
+                let free_the_name = live.databases.get(name).map(|copy| move_aside(&copy.id, &former_name(&copy.id)));
                 let commands: Vec<_> = free_the_name.into_iter().chain([rename(&original.id, name)]).collect();
                 format!("to give it the name {name} back, run {}", commands.join(" and "))
             }
@@ -141,7 +144,7 @@ fn check_not_abandoned(description: &Description, app: &AppSpec, live: &LiveApp)
             _ => format!(
                 "one of {} is its copy. Give that another name with {}, and then run {}",
                 names.join(", "),
-                rename("ID", "UNUSED"),
+                move_aside("ID", "UNUSED"),
                 rename(&original.id, "NAME")
             ),
         };

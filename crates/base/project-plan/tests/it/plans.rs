@@ -205,7 +205,7 @@ fn an_app_that_has_gone_back_to_its_original_database_is_not_led_to_the_abandone
     };
 
     attach(&mut project, &[("OLD_1A", "1a"), ("MAIN", "2b")]);
-    project.assert_refused("attach 2b --as OLD_2B` and `flynn -a shop-web resource attach 1a --as MAIN`");
+    project.assert_refused("attach 2b --as OLD_2B --no-restart` and `flynn -a shop-web resource attach 1a --as MAIN`");
     attach(&mut project, &[("OLD_1A", "1a")]);
     project.assert_refused("run `flynn -a shop-web resource attach 1a --as MAIN`");
 

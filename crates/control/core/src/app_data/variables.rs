@@ -19,7 +19,8 @@ pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
     // A slot is a provider with a prefix under which a release may have copies.
     let mut slots = BTreeSet::new();
     for StoredAttachment { attachment, former_names, .. } in known() {
-        let prefixes = former_names.iter().map(String::as_str).chain(["", &attachment.name]);
+        let former_prefixes = former_names.iter().filter(|prefix| may_have_copies(env, prefix, attachment));
+        let prefixes = former_prefixes.map(String::as_str).chain(["", &attachment.name]);
         slots.extend(prefixes.map(|prefix| (&attachment.provider_name, prefix)));
     }
 
@@ -54,6 +55,13 @@ pub(super) fn apply(stored: &[StoredAttachment], env: &mut Env) {
             env.entry(name).or_insert(value);
         }
     }
+}
+
+/// People may set the variables of a former prefix again, for code that still reads them. Only copies also name the instance.
+fn may_have_copies(env: &Env, former_prefix: &str, attachment: &ResourceAttachment) -> bool {
+    let variable = Engine::of_provider(&attachment.provider_name).map(|engine| engine.instance_variable);
+    let provided = variable.filter(|variable| attachment.resource.env.contains_key(*variable));
+    provided.is_none_or(|variable| env.contains_key(&format!("{former_prefix}_{variable}")))
 }
 
 /// Returns the resource whose variables were copied into `env` under a prefix.
@@ -109,6 +117,21 @@ mod tests {
             env.insert("URL".into(), url.into());
             assert_eq!(applied(&stored, env.clone()), env);
         }
+    }
+
+    #[test]
+    fn a_person_sets_the_variables_of_a_former_name_again_and_keeps_them() {
+        let mut renamed = database("a", "NEW", Link::Attached);
+        renamed.former_names.push("FORMER".to_owned());
+        renamed.attachment.provider_name = Engine::POSTGRES.provider.to_owned();
+        renamed.attachment.resource.env.insert("FLYNN_POSTGRES".to_owned(), "server".to_owned());
+        let mut env = renamed.attachment.variables_as("FORMER");
+        let stored = [renamed];
+        assert_eq!(applied(&stored, env.clone()), stored[0].attachment.variables(), "copies go away");
+
+        env.remove("FORMER_FLYNN_POSTGRES");
+        env.extend(stored[0].attachment.variables());
+        assert_eq!(applied(&stored, env.clone()), env);
     }
 
     #[test]
