@@ -109,7 +109,7 @@ async fn a_database_keeps_its_name_if_the_app_does_not_start_and_is_renamed_with
     assert!(failed.status == 1 && failed.stderr.contains("The resource keeps the name ONE."), "{}", failed.stderr);
     assert_eq!(flynn(&rig, "env").await.data(), "A=1\nB=x=y\nONE_URL=db://server\n");
 
-    flynn(&rig, "resource attach shop/ONE --as TWO --no-restart").await.data();
+    flynn(&rig, "resource attach ONE --as TWO --no-restart").await.data();
     assert_eq!(flynn(&rig, "env").await.data(), "A=1\nB=x=y\nTWO_URL=db://server\n");
     assert!(flynn(&rig, "ps").await.stderr.ends_with("  Attach TWO\n"));
 }

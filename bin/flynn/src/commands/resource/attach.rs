@@ -14,7 +14,12 @@ use crate::{deploy, output};
 pub(super) async fn run(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
     let name = arguments.value("--as").unwrap_or_default();
     let present = attachments(controller, app).await?;
-    let resource = find_anywhere(controller, arguments.value("<resource>").unwrap_or_default()).await?;
+    // The names of resources are in upper case, so none of them is also the name of an app.
+    let reference = arguments.value("<resource>").unwrap_or_default();
+    let resource = match present.iter().find(|it| !it.name.is_empty() && it.name == reference) {
+        Some(own) => own.resource.clone(),
+        None => find_anywhere(controller, reference).await?,
+    };
     let id = &resource.id;
     let present_name = present.iter().find(|it| it.resource.id == *id).map_or("", |it| it.name.as_str());
     let is_renamed = !present_name.is_empty() && !name.is_empty() && !name.eq_ignore_ascii_case(present_name);
