@@ -10,7 +10,7 @@ use flynn_controller_client::{Client, ClientError};
 use flynn_http::Followed;
 use flynn_next_release as next_release;
 use flynn_types::build::PastBuild;
-use flynn_types::controller::{App, release_meta};
+use flynn_types::controller::{App, Release, release_meta};
 use flynn_types::id::AppId;
 use flynn_types::source::{Build, BuildState, LOST_BUILD_ERROR, Source, SourceKind};
 use tokio::sync::mpsc;
@@ -126,9 +126,10 @@ async fn rebuild_and_deploy(
     waited.map_err(|err| describe(&err))?;
 
     let release = config.controller.app_release(&app.id).await.map_err(|err| describe(&err))?;
-    let meta = release.map(|release| release.meta).unwrap_or_default();
+    let release = release.unwrap_or_default();
+    let meta = &release.meta;
     let Some(source) = meta.get(release_meta::SOURCE) else {
-        let built = out.explain_silences(rebuild_here(config, app, &meta, copy, out, cancelled)).await;
+        let built = out.explain_silences(rebuild_here(config, app, &release, copy, out, cancelled)).await;
         push_lock.release().await;
         return built;
     };
@@ -165,28 +166,44 @@ async fn rebuild_in_queue(controller: &Client, app: &App, source: &Source, out: 
 async fn rebuild_here(
     config: &Config,
     app: &App,
-    meta: &BTreeMap<String, String>,
+    release: &Release,
     copy: &LocalCopy,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), String> {
     let dir = tempfile::tempdir().map_err(|err| describe(&err))?;
-    let request = match origin(meta) {
+    let request = match origin(&release.meta) {
         Some(origin) => DeployRequest::from_origin(config, &app.id, &origin, "", dir.path()).await,
         None => {
-            let revision = meta.get(release_meta::COMMIT).map_or("HEAD", String::as_str);
-            let commit = ["rev-parse", "--verify", "--quiet", &format!("{revision}^{{commit}}")];
-            let commit = git::output(copy.dir(), &commit).await;
-            let commit = commit.map_err(|_| format!("nothing was pushed to {} yet", app.name))?;
+            let commit = pushed_commit(app, release, copy).await?;
             DeployRequest::from_commit(config, &app.id, &commit, &GitLocation::in_dir(copy.dir()), dir.path()).await
         }
     };
     receive(config, &request.map_err(|err| describe(&err))?, out, cancelled).await.map_err(|err| describe(&err))
 }
 
+/// Returns the commit that the release runs. Only for an app without code is that the newest pushed one, which would otherwise
+/// replace an image or an archive by older code.
+async fn pushed_commit(app: &App, release: &Release, copy: &LocalCopy) -> Result<String, String> {
+    let name = &app.name;
+    let (revision, error_if_missing) = match release.meta.get(release_meta::COMMIT) {
+        Some(commit) => {
+            let advice = "if it was promoted or imported, build it where it came from, or push it";
+            (commit.as_str(), format!("the running commit {commit:.7} was not pushed to {name}: {advice}"))
+        }
+        None if release.artifact_ids.is_empty() => ("HEAD", format!("nothing was pushed to {name} yet")),
+        None => return Err("the running code was not pushed with git: deploy its image or its files again".to_owned()),
+    };
+
+    let arguments = ["rev-parse", "--verify", "--quiet", &format!("{revision}^{{commit}}")];
+    git::output(copy.dir(), &arguments).await.map_err(|_| error_if_missing)
+}
+
 /// Returns the remote repository that a release was fetched from, if any.
 fn origin(meta: &BTreeMap<String, String>) -> Option<Origin> {
     let value = |key: &str| meta.get(key).cloned();
+    // `flynn docker push` removes these two keys, but leaves the address.
+    value(release_meta::GIT).or(value(release_meta::COMMIT))?;
     let (url, branch) = value(next_release::CLONE_URL).zip(value(next_release::BRANCH))?;
     // The revision may be a name that has moved on. Releases of earlier versions have nothing else.
     let revision = value(release_meta::COMMIT).or(value(next_release::REVISION))?;

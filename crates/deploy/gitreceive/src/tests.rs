@@ -126,6 +126,22 @@ async fn building_fetched_code_again_takes_the_running_commit_and_shows_a_crash_
 }
 
 #[tokio::test]
+async fn building_again_after_an_image_or_an_archive_is_refused() {
+    let rig = Rig::start().await;
+    let earlier_origin = [("clone_url", "https://example.invalid/site.git"), ("branch", "main"), ("rev", "abc")];
+    for meta in [&[][..], &earlier_origin] {
+        let meta = meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let release = Release { id: String::new(), meta, ..rig.company.release.clone() };
+        rig.set_release(&rig.controller.create_release(&release).await.unwrap()).await;
+
+        let mut events: Vec<_> = rig.receiver.post_events::<String>(BUILDS).await.unwrap().collect().await;
+
+        let error = events.pop().unwrap().unwrap_err().to_string();
+        assert!(error.contains("the running code was not pushed with git"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn building_again_during_a_rollback_takes_the_commit_that_returns() {
     let rig = Rig::start().await;
     let good_commit = "a".repeat(40);
