@@ -71,4 +71,14 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, user: &User<'_>) {
     let imported = flynn(&["import", "-n", "image3", "-f", &saved]);
     assert_eq!(imported.text(), "Imported image3 (added 1 routes, provisioned 0 resources)\n", "{imported:?}");
     platform.wait_for_response("image3", "second", CHANGE_TIMEOUT).unwrap();
+
+    // The image replaces the code of an app that `git push` has built, and its site stays up.
+    let built = "mkdir ../built; cd ../built; echo built >index.html; git init -qb main; git add -A
+        git -c user.name=a -c user.email=a@example.com commit -qm built; flynn create built; git push -q flynn main";
+    let built = user.shell(&dir, built).unwrap().output().unwrap();
+    assert!(built.status.success(), "{built:?}");
+    push("built");
+    platform.wait_for_response("built", "second", CHANGE_TIMEOUT).unwrap();
+    let rebuilt = flynn(&["-a", "built", "build", "again"]);
+    assert!(rebuilt.status == 1 && rebuilt.stderr.contains("was not pushed with git"), "{rebuilt:?}");
 }

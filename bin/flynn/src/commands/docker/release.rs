@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_oci::Settings;
-use flynn_types::controller::{ProcessPort, Release, release_meta};
+use flynn_types::controller::{ProcessPort, Processes, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 use flynn_types::id::ArtifactId;
 use flynn_types::image::ImageEntrypoint;
@@ -11,6 +11,8 @@ use flynn_types::resource::{APP_TEMP_DISK, ResourceType};
 
 /// The process type that runs the image's command.
 pub(super) const PROCESS: &str = "app";
+/// The process type that serves the requests of an app that `git push` has built.
+const WEB: &str = "web";
 /// The port for images that expose none.
 const PORT: u16 = 8080;
 /// Preferred when an image exposes several ports.
@@ -58,8 +60,35 @@ pub(super) fn next(
     release
 }
 
+/// Lets the image serve in place of running web jobs that buildpacks have built. Otherwise the site would be down until
+/// somebody scales it. `counts` is the formation of the release.
+pub(super) fn take_over_web(release: &mut Release, counts: &Processes, settings: &Settings) {
+    let is_running = counts.get(WEB).is_some_and(|count| *count > 0);
+    let Some(web) = release.processes.get_mut(WEB).filter(|_| is_running) else { return };
+    if web.args.first().is_none_or(|program| program != SLUG) {
+        return;
+    }
+
+    // Without arguments, a job runs the command of whichever image is pushed. The type keeps its service and health check.
+    web.args.clear();
+    let exposed = settings.tcp_ports();
+    if let Some((own, exposed)) = web.ports.first_mut().zip(web_port(&exposed)) {
+        own.port = exposed;
+    }
+}
+
+/// Returns a warning for each process type whose jobs stop, because `next` lacks it.
+pub(super) fn removal_warnings(counts: &Processes, next: &Release) -> Vec<String> {
+    let removed = counts.iter().filter(|(kind, count)| **count > 0 && !next.processes.contains_key(*kind));
+    removed.map(|(kind, _)| format!("Warning: the image has no process type {kind}, so its jobs stop.")).collect()
+}
+
+fn web_port(exposed: &[u16]) -> Option<u16> {
+    WEB_PORTS.iter().find(|port| exposed.contains(port)).or(exposed.first()).copied()
+}
+
 fn port(exposed: &[u16], service: &str) -> ProcessPort {
-    let web = WEB_PORTS.iter().find(|port| exposed.contains(port)).or(exposed.first()).copied();
+    let web = web_port(exposed);
     // An image that exposes no port may never listen, so it gets no health check.
     let check = web.map(|_| HealthCheck { kind: "tcp".into(), ..HealthCheck::default() });
     let service = Service { name: service.to_owned(), create: true, check };
@@ -126,5 +155,22 @@ mod tests {
             next(previous, &BTreeMap::new(), &settings(json!({"Cmd": ["a"]})), &ArtifactId::new("id"), "shop");
         assert_eq!(release.meta.keys().collect::<Vec<_>>(), ["mine"]);
         assert_eq!(release.processes.keys().collect::<Vec<_>>(), ["app", "job"]);
+    }
+
+    #[test]
+    fn a_person_pushes_an_image_to_a_running_app_of_git_push_and_the_site_stays_up() {
+        let slug = |kind: &str| json!({ "args": [SLUG, "start", kind], "ports": [{ "port": 8080, "proto": "tcp" }] });
+        let release = json!({ "processes": { "web": slug("web"), "worker": slug("worker") } });
+        let mut previous: Release = serde_json::from_value(release).unwrap();
+        let counts: Processes = [("web".to_owned(), 2), ("worker".to_owned(), 1)].into();
+        let image = settings(json!({"Cmd": ["a"], "ExposedPorts": {"3000/tcp": {}}}));
+
+        take_over_web(&mut previous, &counts, &image);
+        let release = next(previous, &BTreeMap::new(), &image, &ArtifactId::new("id"), "shop");
+
+        let web = &release.processes["web"];
+        assert_eq!((web.args.len(), web.ports[0].port), (0, 3000));
+        let warning = "Warning: the image has no process type worker, so its jobs stop.";
+        assert_eq!(removal_warnings(&counts, &release), [warning]);
     }
 }

@@ -25,6 +25,9 @@ pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     if is_archive(Path::new(name)) {
         return Ok(OpenedImage { image: Image::from_archive(Path::new(name), ARCHITECTURE)?, _saved: None });
     }
+    if name.starts_with(['/', '.']) && !Path::new(name).exists() {
+        return Err(Failure::new(format!("{name}: no such file or directory")));
+    }
     for engine in ENGINES {
         if has(engine, name) {
             output::message(&format!("exporting image with '{engine} save {name}'"));
