@@ -24,7 +24,7 @@ variables that --no-restart has collected.
 
 Options:
   -t, --process-type=<proc>  of this process type only
-  -f, --file=<file>          read variables from a dotenv file; - is standard input
+  -f, --file=<file>          read variables from a dotenv or JSON file; - is standard input
   --no-wait                  return once the new jobs are up
   --no-restart               collect the change for the next deployment or `flynn restart`
   --json                     as JSON
@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
                 let pair = text.split_once('=').map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
                 pair.ok_or_else(|| Failure::new(format!("invalid var format: {text:?}")))
             });
-            let from_file = arguments.value("--file").map(read_dotenv).transpose()?.into_iter().flatten();
+            let from_file = arguments.value("--file").map(read_env_file).transpose()?.into_iter().flatten();
             let variables = from_file.map(|(name, value)| Ok((name, Some(value)))).chain(variables);
             change(context, arguments, variables.collect::<Result<Vec<_>, _>>()?).await
         }
@@ -79,10 +79,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
 }
 
-fn read_dotenv(path: &str) -> Result<Vec<(String, String)>, Failure> {
+fn read_env_file(path: &str) -> Result<Vec<(String, String)>, Failure> {
     let invalid = |reason: &dyn std::fmt::Display| Failure::new(format!("{path}: {reason}"));
     let text = if path == "-" { text_file::read_from(std::io::stdin()) } else { text_file::read(path) };
-    let variables = flynn_text::dotenv::parse(&text.map_err(|err| invalid(&err))?).map_err(|err| invalid(&err))?;
+    let variables = flynn_text::env_file::parse(&text.map_err(|err| invalid(&err))?).map_err(|err| invalid(&err))?;
     if variables.is_empty() { Err(invalid(&"the file has no variables")) } else { Ok(variables) }
 }
 

@@ -26,6 +26,20 @@ async fn setting_variables_from_a_dotenv_file_works_in_any_encoding() {
 }
 
 #[tokio::test]
+async fn a_person_copies_variables_from_heroku_as_json_and_every_value_stays_as_it_is() {
+    let rig = Rig::start().await;
+    rig.shop().await;
+    let from_input = async |text: &str| rig.home.flynn_with(&["-a", "shop", "env", "set", "-f", "-"], &[], text).await;
+    let variables = json!({ "A": r#"{"private_key":"BEGIN\nabc"}"#, "B": "it's `great`!\n$HOME" });
+
+    from_input(&format!("{variables:#}")).await.data();
+    assert_eq!(rig.current().await["env"], variables);
+
+    let reason = "-: line 2: expected a JSON object whose values are strings\n";
+    from_input("{\n\"PIN\": 1234, \"A\": \"1\"\n}").await.assert_eq(1, "", reason);
+}
+
+#[tokio::test]
 async fn setting_a_variable_in_latin_1_is_refused() {
     let home = Home::new();
     let output = home.command(&["env", "set"]).arg(OsStr::from_bytes(b"CITY=K\xf6ln")).output().await.unwrap();

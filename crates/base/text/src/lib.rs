@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod dotenv;
+pub mod env_file;
 
 /// The file holds no text, or text in an encoding that is not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

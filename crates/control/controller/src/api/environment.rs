@@ -54,6 +54,6 @@ async fn sources(State(api): State<ApiState>, Authorized(app): Authorized) -> Re
 async fn parse(Input(file): Input<EnvFile>) -> Result<Json<Vec<Variable>>> {
     audit::with(|draft| draft.is_due = false);
     let text = flynn_text::decode(file.text.as_bytes()).map_err(|err| invalid("", err.to_string()))?;
-    let pairs = flynn_text::dotenv::parse(&text).map_err(|err| invalid("", err.to_string()))?;
+    let pairs = flynn_text::env_file::parse(&text).map_err(|err| invalid("", err.to_string()))?;
     Ok(Json(pairs.into_iter().map(|(name, value)| Variable { name, value }).collect()))
 }
