@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use flynn_types::access::HIDDEN;
 use serde_json::{Map, Value};
 
+/// The key in a release's metadata with the address from which `taffy` has fetched its code.
+pub(crate) const CLONE_URL: &str = "clone_url";
+
 /// The secrets that a caller may see in one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Clearance {
@@ -29,7 +32,14 @@ pub fn hide_except(document: &mut Value, clearance: Clearance, only: Option<&[St
 
 /// Whether JSON text is worth parsing for [`hide`].
 pub fn may_be_in(text: &str) -> bool {
-    [r#""env":"#, r#"key":"#, r#""users":"#, r#""args":"#, r#""artifacts":"#].iter().any(|field| text.contains(field))
+    [r#""env":"#, r#"key":"#, r#""users":"#, r#""args":"#, r#""artifacts":"#, r#""clone_url":"#]
+        .iter()
+        .any(|field| text.contains(field))
+}
+
+/// Some providers take a token in place of the user's name, so that counts too. The user of an SSH address is no secret.
+fn has_login(url: &str) -> bool {
+    url.starts_with("http") && url.contains('@')
 }
 
 struct Search<'a> {
@@ -62,7 +72,12 @@ impl Search<'_> {
                         self.guard(name, value, Clearance::Variables);
                     }
                 }
-                ("meta", _) if is_text_map => {}
+                ("meta", Value::Object(meta)) if is_text_map => {
+                    let clone_url = meta.get_mut(CLONE_URL).filter(|url| url.as_str().is_some_and(has_login));
+                    if let Some(url) = clone_url.filter(|_| hides_all) {
+                        *url = HIDDEN.into();
+                    }
+                }
                 ("tags", tags) if !self.is_in_tags => {
                     self.is_in_tags = true;
                     self.visit(tags);

@@ -7,6 +7,7 @@ use flynn_types::access::HIDDEN;
 use flynn_types::controller::{ProcessType, Release};
 
 use crate::auth::Caller;
+use crate::auth::secrets::CLONE_URL;
 use crate::history::variables;
 
 /// Clients read the releases of these system apps to find the images for `flynn pg`, `flynn export` and `flynn import`.
@@ -25,6 +26,12 @@ pub fn as_tool(release: Release, caller: &Caller) -> Release {
 /// returns whether there were any.
 pub(super) fn fill_hidden(release: &mut Release, present: &Release) -> bool {
     let mut has_filled = fill(&mut release.env, &present.env);
+    if let Some(url) = release.meta.get_mut(CLONE_URL).filter(|url| *url == HIDDEN)
+        && let Some(present) = present.meta.get(CLONE_URL)
+    {
+        url.clone_from(present);
+        has_filled = true;
+    }
     for (kind, process) in &mut release.processes {
         if let Some(present) = present.processes.get(kind) {
             has_filled |= fill(&mut process.env, &present.env);

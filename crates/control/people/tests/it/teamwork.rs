@@ -45,6 +45,26 @@ async fn a_deploy_token_changes_a_release_without_seeing_or_losing_its_variables
 }
 
 #[tokio::test]
+async fn a_deploy_token_neither_sees_nor_loses_the_password_with_which_the_code_was_fetched() {
+    let company = Company::new().await;
+    let controller = &company.controller;
+    let (token, _) = company.deploy_token(&company.member("developer", "web", "developer").await).await;
+    let url = format!("https://me:{MARKER}@example.com/shop.git");
+    let meta = [("clone_url".to_owned(), url.clone())].into();
+    let fetched = Release { id: String::new(), meta, ..company.release.clone() };
+    let fetched = id_of(&controller.post("/releases", &json!(fetched)).await);
+    controller.put("/apps/shop/release", &json!({ "id": fetched })).await.json::<Value>();
+
+    let shown = token.get("/apps/shop/release").await;
+    assert!(!shown.text().contains(MARKER), "{}", shown.text());
+
+    let copy = Release { id: String::new(), ..shown.json() };
+    let copy = id_of(&token.post("/releases", json!(copy)).await);
+    let stored: Release = controller.get(&format!("/releases/{copy}")).await.json();
+    assert_eq!(stored.meta["clone_url"], url);
+}
+
+#[tokio::test]
 async fn a_token_ends_at_its_date_and_is_stored_only_as_a_hash() {
     let company = Company::new().await;
     let token: Token = company.controller.post("/tokens", &json!({ "name": "ci", "actions": ["run"] })).await.json();
