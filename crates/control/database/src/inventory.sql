@@ -10,6 +10,11 @@ all_copies AS (
   UNION ALL
   SELECT coalesce(saved->>'resource', saved->>'id'), id, created_at, place, coalesce((saved->>'size_bytes')::bigint, 0)
   FROM archives, jsonb_array_elements(coalesce(contents->'databases', '[]') || coalesce(contents->'volumes', '[]')) saved
+  UNION ALL
+  -- The contents list only the databases of users' apps, although the platform's own ones are there too.
+  SELECT resource_id::text, archives.id, archives.created_at, place, 0
+  FROM archives, resources r JOIN app_resources l USING (resource_id) JOIN app_records a ON a.id = l.app_id
+  WHERE a.is_system AND l.deleted_at IS NULL AND NOT starts_with(external_id, '/instances/') AND r.created_at < archives.created_at
 ),
 copy_records AS (
   SELECT DISTINCT ON (item, place->>'host') item, backup_id AS backup, created_at, size_bytes, place->>'host' AS host

@@ -101,6 +101,23 @@ async fn a_recovery_reads_the_schema_of_the_previous_release() {
 }
 
 #[tokio::test]
+async fn an_operator_learns_of_the_backup_that_has_the_platforms_own_database() {
+    let company = company_with_data().await;
+    let controller = &company.controller;
+    let id = "66666666-6666-6666-6666-666666666666";
+    let resource = json!({ "external_id": "/databases/a:b", "apps": ["controller"] });
+    controller.put(&format!("/providers/postgres/resources/{id}"), &resource).await.json::<Value>();
+    let backup = "INSERT INTO stored_backups (id, state, created_at, without_volumes)
+                  VALUES ('nightly', 'good', now() + '1 hour', false)";
+    execute(&company, backup).await;
+
+    let inventory = Inventory::new(&controller.get("/inventory").await.json());
+
+    let backup_of = |server| Some(inventory.server(server)?.tenants[0].last_good_copy(|_| false)?.backup.as_str());
+    assert_eq!((backup_of("postgres"), backup_of(SERVER)), (Some("nightly"), None));
+}
+
+#[tokio::test]
 async fn a_lost_database_does_not_come_back_empty_with_its_app() {
     let company = company_with_data().await;
     let controller = &company.controller;
