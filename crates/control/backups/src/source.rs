@@ -42,8 +42,14 @@ async fn read_dump(api: &ApiState, original: &Resource, options: &ResourceOption
     let limits = async { Ok(tenant::client(api, original).await?.usage().await.map_err(request_error)?.own_limits) };
     let limits: Result<DatabaseLimits> = limits.await;
     match options.at {
-        // The original's server may be what was lost.
-        Some(time) => Ok((from_log(api, original, time.0.unwrap_or_default()).await?, limits.unwrap_or_default())),
+        Some(time) => {
+            // The original's server may be what was lost, and the log has no limits.
+            let limits = match limits {
+                Ok(limits) => limits,
+                Err(_) => stored_data::last_limits(api, &original.id).await?,
+            };
+            Ok((from_log(api, original, time.0.unwrap_or_default()).await?, limits))
+        }
         None => {
             // The load verifies the copy by these counts.
             let dump = tenant::client(api, original).await?.dump_with_counts(true).await.map_err(request_error)?;

@@ -12,6 +12,7 @@ use flynn_destination::restic::{Repository, VolumeFiles};
 use flynn_destination::streams::{self, Chunks};
 use flynn_store::Result;
 use flynn_types::backup::{BackupCopy, Contents, CopyState, ItemKind, LATEST};
+use flynn_types::database::DatabaseLimits;
 use flynn_types::error::ApiError;
 
 use crate::damage::EARLIER_COPY;
@@ -130,6 +131,13 @@ async fn find_data(copy: &StoredCopy, file: Chunks) -> std::io::Result<ItemData>
 pub(crate) async fn open_item(api: &ApiState, what: &str, item: &str, reference: &str) -> Result<ItemData> {
     let (copy, file) = require_file(api, what, item, reference).await?;
     Ok(unpack(api, &copy, file).await?)
+}
+
+/// Returns the limits that a database had in its newest copy, or the defaults if it has no copy.
+pub(crate) async fn last_limits(api: &ApiState, resource_id: &str) -> Result<DatabaseLimits> {
+    let copies = copies_of(api, resource_id).await?;
+    let mut saved = copies.iter().flat_map(|copy| &copy.contents.databases);
+    Ok(saved.find(|database| database.resource == resource_id).map(|database| database.limits).unwrap_or_default())
 }
 
 /// Like [`open_item`], for a volume.
