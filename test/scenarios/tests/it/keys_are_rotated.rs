@@ -21,6 +21,11 @@ fn an_operator_brings_a_certificate_and_changes_the_key_by_hand() {
     let shell = Repository::new(&platform, &user, "shop");
     shell.commit("index.html", "shop\n");
     shell.run(&format!("flynn create shop; cd ..; {MAKE_CERTIFICATE}"));
+    let other_name = MAKE_CERTIFICATE.replace("*.demo.localhost", "other.test");
+    let install_other = "flynn cluster certificate --tls-cert cert.pem --tls-key key.pem --ca-cert ca.pem";
+    let refusal = shell.refused(&format!("mkdir ../other; cd ../other; {other_name}; {install_other}"));
+    assert_contains(&refusal, &["the certificate is not valid for controller.demo.localhost"]);
+
     shell.run("cd ..; flynn cluster certificate --tls-cert cert.pem --tls-key key.pem --ca-cert ca.pem");
     shell.run(&format!("flynn apps; {GIT_WORKS}; GIT_SSL_CAINFO=../ca.pem {GIT_WORKS}"));
 

@@ -7,7 +7,10 @@ use flynn_controller_client::Client;
 use flynn_types::controller::TlsCert;
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::setup::address_of_domain;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 use tokio::time::Instant;
+use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use super::{git, pin};
 use crate::commands::route::certificate;
@@ -29,7 +32,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let new = choose(arguments, &domain)?;
     let old = controller.current_release("router").await?.env.remove("TLSCERT").unwrap_or_default();
     let routes = routes_to_change(&controller, &old, &domain).await?;
-    let is_served_to_us = routes.last().is_some_and(|(app, _)| *app == "controller");
+    let changes_controller = routes.last().is_some_and(|(app, _)| *app == "controller");
+    let is_served_to_us = changes_controller && !uses_other_name(&controller, &cluster, &routes).await?;
     for (app, route) in routes {
         let route = Route { certificate: None, tls_cert: new.cert.clone(), tls_key: new.key.clone(), ..route };
         controller.update_route(&app, "http", &route.id, &route).await?;
@@ -43,6 +47,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         git::remove_config(context, &cluster);
         git::set_up(context, &cluster, &new.ca_cert)?;
         wait_until_served(&cluster, &new.pin).await?;
+    }
+    if changes_controller {
         output::print_line("restarting the controller")?;
         let controller = context::controller(&cluster).await?;
         deploy::change_env(&controller, "controller", |env| drop(env.insert("CA_CERT".into(), new.ca_cert))).await?;
@@ -62,9 +68,46 @@ fn choose(arguments: &Arguments, domain: &str) -> Result<TlsCert, Failure> {
         names.extend(address_of_domain(domain).map(|address| address.to_string()));
         return flynn_certificate::issue(&names).map_err(failed);
     };
+    check_names(&cert, domain)?;
     let read = |path| text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")));
     let ca_cert = arguments.value("--ca-cert").map(read).transpose()?.unwrap_or_default();
     Ok(TlsCert { ca_cert, pin: flynn_certificate::pin(&cert).map_err(failed)?, cert, key })
+}
+
+/// Refuses a certificate for other names. A client with a pin would not notice, but git and browsers would fail.
+fn check_names(cert: &str, domain: &str) -> Result<(), Failure> {
+    // Without a list, some programs accept the common name. An invalid certificate gets a message of its own later.
+    let Some(names) = dns_names(cert) else { return Ok(()) };
+    for required in [format!("controller.{domain}"), format!("git.{domain}")] {
+        let covers =
+            |name: &String| name.eq_ignore_ascii_case(&required) || name.eq_ignore_ascii_case(&format!("*.{domain}"));
+        if !names.iter().any(covers) {
+            return Err(Failure::new(format!("nothing was changed: the certificate is not valid for {required}"))
+                .hint(format!("the cluster needs a certificate for *.{domain}")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the alternative names of the first certificate in a file, if it has such a list.
+fn dns_names(cert: &str) -> Option<Vec<String>> {
+    let der = CertificateDer::from_pem_slice(cert.as_bytes()).ok()?;
+    let (_, parsed) = X509Certificate::from_der(&der).ok()?;
+    let mut names = Vec::new();
+    for name in &parsed.subject_alternative_name().ok()??.value.general_names {
+        if let GeneralName::DNSName(name) = name {
+            names.push((*name).to_owned());
+        }
+    }
+    Some(names)
+}
+
+/// Whether the client reaches the controller through a route that keeps its certificate, such as that of an earlier domain.
+async fn uses_other_name(controller: &Client, cluster: &Cluster, changed: &[(String, Route)]) -> Result<bool, Failure> {
+    let url = url::Url::parse(&cluster.controller_url).ok();
+    let is_ours = |route: &Route| url.as_ref().and_then(url::Url::host_str) == Some(&route.domain);
+    let has_route = controller.app_routes("controller").await?.iter().any(is_ours);
+    Ok(has_route && !changed.iter().any(|(_, route)| is_ours(route)))
 }
 
 /// Returns the routes with their apps. Those of the controller are last: the client's pin fails once they have changed.
