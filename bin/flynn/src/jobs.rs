@@ -60,7 +60,14 @@ pub(crate) async fn wait_until_replaced(
     let seconds = settings.deploy_timeout.max(30);
     let deadline = Instant::now() + settings.drain_timeout() + Duration::from_secs(seconds.unsigned_abs().into());
     loop {
-        let jobs = controller.jobs(app).await?;
+        // The scheduler goes on while the controller or its database is away.
+        let jobs = match controller.jobs(app).await {
+            Err(err) if err.is_retryable() && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            jobs => jobs?,
+        };
         let has_stopped = jobs.iter().all(|job| job.uuid != old.uuid || job.state.is_some_and(JobState::is_terminal));
         let is_new = |job: &&Job| job.kind == old.kind && before.iter().all(|known| known.uuid != job.uuid);
         let new: Vec<_> = jobs.iter().filter(is_new).collect();
