@@ -337,6 +337,29 @@ mod slow {
     }
 
     #[test]
+    fn a_database_keeps_its_limits_when_it_is_restored_to_a_time_after_its_server_was_lost() {
+        let platform = cluster(ClusterOptions::with_empty_disk(), &["postgres-17"], None);
+        let (user, store) = (User::at(&platform).unwrap(), Store::start());
+        let (shop, access) = (shop(&platform, &user), Access::new(&platform, &store));
+        shop.run("flynn pg limit connections=70");
+        shop.run(&(access.credentials.clone() + &manual("Set a destination")));
+        wait_for_ranges(&shop, "postgres", 1);
+        let time = note_time(&shop);
+        access.wait_until_archived(&shop, &SERVERS[..1]);
+
+        let volumes = platform.call(Method::GET, "/apps/flynn-postgres-17/volumes", Value::Null).unwrap();
+        let decommission = format!("/volumes/{}/decommission", volumes[0]["id"].as_str().unwrap());
+        platform.call(Method::PUT, &decommission, Value::Null).unwrap();
+        stop_primaries(&platform, &shop, &SERVERS[..1]);
+        wait_for_output(&shop, "flynn pg info >/dev/null 2>&1 || echo lost", "lost");
+
+        shop.run(&format!("flynn resource restore postgres --at {time} --dedicated --memory 1GB --as LATER"));
+
+        assert_contains(&shop.run("flynn pg info --resource LATER"), &[" of 70"]);
+        platform.cluster.down().unwrap();
+    }
+
+    #[test]
     fn an_operator_gives_up_a_server_of_which_no_database_has_a_copy() {
         let images = &["postgres-17"];
         let platform = cluster(ClusterOptions::with_empty_disk(), images, None);
