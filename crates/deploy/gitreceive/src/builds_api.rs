@@ -202,8 +202,8 @@ async fn pushed_commit(app: &App, release: &Release, copy: &LocalCopy) -> Result
 /// Returns the remote repository that a release was fetched from, if any.
 fn origin(meta: &BTreeMap<String, String>) -> Option<Origin> {
     let value = |key: &str| meta.get(key).cloned();
-    // `flynn docker push` removes these two keys, but leaves the address.
-    value(release_meta::GIT).or(value(release_meta::COMMIT))?;
+    // Every build sets one of these keys. The `flynn docker push` of earlier clients removes them, but leaves the address.
+    value(release_meta::GIT).or(value(release_meta::COMMIT)).or(value(next_release::STACK))?;
     let (url, branch) = value(next_release::CLONE_URL).zip(value(next_release::BRANCH))?;
     // The revision may be a name that has moved on. Releases of earlier versions have nothing else.
     let revision = value(release_meta::COMMIT).or(value(next_release::REVISION))?;

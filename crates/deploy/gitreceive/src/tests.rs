@@ -142,6 +142,20 @@ async fn building_again_after_an_image_or_an_archive_is_refused() {
 }
 
 #[tokio::test]
+async fn a_dockerfile_that_an_earlier_version_has_fetched_is_fetched_again() {
+    let rig = Rig::start().await;
+    let meta = json!({ "clone_url": "/no/such.git", "branch": "main", "rev": "abc", "slugrunner.stack": "container" });
+    let release =
+        Release { id: String::new(), meta: serde_json::from_value(meta).unwrap(), ..rig.company.release.clone() };
+    rig.set_release(&rig.controller.create_release(&release).await.unwrap()).await;
+
+    let mut events: Vec<_> = rig.receiver.post_events::<String>(BUILDS).await.unwrap().collect().await;
+
+    let error = events.pop().unwrap().unwrap_err().to_string();
+    assert!(error.contains("git clone failed"), "{error}");
+}
+
+#[tokio::test]
 async fn building_again_during_a_rollback_takes_the_commit_that_returns() {
     let rig = Rig::start().await;
     let good_commit = "a".repeat(40);
