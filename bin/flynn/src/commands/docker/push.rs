@@ -50,21 +50,25 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     // Only their values show whether the variables of the previous image were changed by a person.
     let mut previous = deploy::current_with(&controller, app, |name| before.contains_key(name)).await?;
     let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.service_prefix().to_owned());
-    let volumes: Vec<_> = settings.volumes.keys().cloned().collect();
-    for warning in controller.missing_volume_warnings(app, release::PROCESS, &volumes).await {
-        output::message(&warning);
-    }
 
     let formation = if previous.id.is_empty() { None } else { controller.counts(app, &previous.id).await? };
     let counts = formation.unwrap_or_default().processes;
     release::take_over_web(&mut previous, &counts, settings);
     let next = release::next(previous, &before, settings, &ArtifactId::new(artifact.id), &name);
-    for warning in release::removal_warnings(&counts, &next) {
+
+    let kind = release::serving_type(&counts, &next);
+    let volumes: Vec<_> = settings.volumes.keys().cloned().collect();
+    let mut warnings = controller.missing_volume_warnings(app, kind, &volumes).await;
+    warnings.extend(release::removal_warnings(&counts, &next));
+    for warning in warnings {
         output::message(&warning);
     }
 
     deploy::create(&controller, app, next).await?;
     output::message("Docker image deployed, scale it with 'flynn scale app=N'");
+    if kind != release::PROCESS {
+        output::message(&format!("The {kind} jobs run the image already, so you can scale {kind} instead."));
+    }
     Ok(())
 }
 

@@ -21,6 +21,8 @@ const WEB_PORTS: [u16; 2] = [80, 8080];
 const SLUG: &str = "/runner/init";
 /// Prefixes of the metadata keys that `git push` sets.
 const GIT_META: [&str; 2] = [release_meta::GIT, "slugrunner."];
+/// The metadata keys that say from where the cluster has fetched the code.
+const ORIGIN_META: [&str; 5] = [release_meta::SOURCE, "clone_url", "branch", "rev", "taffy_job"];
 
 /// Returns the image's entrypoint. Control characters in environment variables are escaped, because canonical JSON
 /// leaves them raw and some parsers reject that. Jobs get the unescaped values from the release.
@@ -48,7 +50,13 @@ pub(super) fn next(
     for (name, value) in settings.variables() {
         release.env.entry(name).or_insert(value);
     }
+
+    // Without an address, a key such as `branch` is the user's own.
+    let has_origin = release.meta.contains_key(release_meta::SOURCE) || release.meta.contains_key("clone_url");
     release.meta.retain(|key, _| !GIT_META.iter().any(|of_git| key.starts_with(of_git)));
+    if has_origin {
+        release.meta.retain(|key, _| !ORIGIN_META.contains(&key.as_str()));
+    }
     release.processes.retain(|_, process| process.args.first().is_none_or(|program| program != SLUG));
     let process = release.processes.entry(PROCESS.to_owned()).or_default();
     process.args = settings.entrypoint().args;
@@ -75,6 +83,12 @@ pub(super) fn take_over_web(release: &mut Release, counts: &Processes, settings:
     if let Some((own, exposed)) = web.ports.first_mut().zip(web_port(&exposed)) {
         own.port = exposed;
     }
+}
+
+/// Returns the process type whose jobs run the image's command.
+pub(super) fn serving_type(counts: &Processes, next: &Release) -> &'static str {
+    let is_running = counts.get(WEB).is_some_and(|count| *count > 0);
+    if is_running && next.processes.get(WEB).is_some_and(|web| web.args.is_empty()) { WEB } else { PROCESS }
 }
 
 /// Returns a warning for each process type whose jobs stop, because `next` lacks it.
@@ -144,7 +158,8 @@ mod tests {
             args: args.iter().map(|it| (*it).into()).collect(),
             ..ProcessType::default()
         };
-        let meta = [("git", "true"), ("git.commit", "c"), ("slugrunner.stack", "s"), ("mine", "1")];
+        let meta =
+            [("git", "true"), ("git.commit", "c"), ("slugrunner.stack", "s"), ("build.source", "git u"), ("mine", "1")];
         let previous = Release {
             meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
             processes: [("web".into(), process(&["/runner/init", "start", "web"])), ("job".into(), process(&["/job"]))]
@@ -170,6 +185,7 @@ mod tests {
 
         let web = &release.processes["web"];
         assert_eq!((web.args.len(), web.ports[0].port), (0, 3000));
+        assert_eq!((serving_type(&counts, &release), serving_type(&Processes::new(), &release)), ("web", "app"));
         let warning = "Warning: the image has no process type worker, so its jobs stop.";
         assert_eq!(removal_warnings(&counts, &release), [warning]);
     }
