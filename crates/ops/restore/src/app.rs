@@ -449,7 +449,8 @@ impl Member<'_> {
 
         if !self.former_names.is_empty() {
             report(&format!(
-                "{name}: the previous data stays attached as {}. `flynn -a {name} resource promote NAME` goes back to it, and \
+                "{name}: the previous data stays attached as {}. `flynn -a {name} resource promote NAME` makes it the main \
+                 database again, `flynn -a {name} resource attach NAME --as PREFIX` gives it a free prefix, and \
                  `flynn -a {name} resource remove PROVIDER NAME` deletes it.",
                 self.former_names.join(", ")
             ));

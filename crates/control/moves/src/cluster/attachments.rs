@@ -118,9 +118,18 @@ pub(super) async fn switch_back(
     let new =
         ResourceAttachment { name: format!("RESTORED_{:.8}", new.resource.id.to_uppercase()), is_main: false, ..new };
     let old = ResourceAttachment { name: trial.old_name, is_main: trial.was_main, ..old };
+    let switch = if old.is_main {
+        format!("`flynn resource promote {}` switches", new.name)
+    } else {
+        format!(
+            "`flynn resource attach {prefix} --as UNUSED --no-restart` and `flynn resource attach {} --as {prefix}` switch",
+            new.name,
+            prefix = old.name
+        )
+    };
     let message = format!(
         "The restored copy stays attached as {name}, with what the app has written to it. \
-         `flynn resource promote {name}` switches to it, and `flynn resource remove {} {name}` deletes it.",
+         {switch} to it, and `flynn resource remove {} {name}` deletes it.",
         new.provider_name,
         name = new.name
     );
