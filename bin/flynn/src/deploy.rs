@@ -173,10 +173,10 @@ pub(crate) async fn create_until(
     deploy_created(controller, app, &new, created, until).await
 }
 
-/// Like [`create`], for a pushed image. The controller replaces those variables of the previous image that the caller cannot see.
+/// Like [`create`], for a pushed image.
 pub(crate) async fn create_for_image(controller: &Client, app: &str, release: Release) -> Result<ReleaseId, Failure> {
     let new = Release { id: String::new(), created_at: None, ..release };
-    let created = controller.http().send_json(http::Method::POST, "/releases?follow_image=true", &new).await?;
+    let created = controller.create_image_release(&new).await?;
     deploy_created(controller, app, &new, created, WaitUntil::Finished).await
 }
 

@@ -407,15 +407,6 @@ async fn detach(controller: &Client, app: &str, attachment: &ResourceAttachment)
     Ok(deployed?.to_string())
 }
 
-/// Whether the caller may see all apps of a resource.
-async fn is_visible(controller: &Client, resource: &Resource) -> Result<bool, Failure> {
-    let path = format!("/providers/{}/resources/{}", resource.provider_id, resource.id);
-    match controller.without_secrets().http().get_json::<Resource>(&path).await {
-        Err(err) if err.is_not_found() => Ok(false),
-        found => Ok(found.map(|_| true)?),
-    }
-}
-
 async fn remove(
     controller: &Client,
     app: &str,
@@ -454,7 +445,7 @@ async fn remove(
         }
     }
 
-    if apps.len() > 1 && !is_visible(controller, &attachment.resource).await? {
+    if apps.len() > 1 && !controller.is_resource_visible(&provider_id, &attachment.resource.id).await? {
         return Err(Failure::new("an app that you cannot see also uses this resource")
             .hint(format!("`flynn resource detach {id}` takes it from {app} only")));
     }

@@ -162,6 +162,16 @@ impl Client {
         self.http.get_json(&format!("/apps/{}/resources", path_segment(app))).await
     }
 
+    /// Whether a resource exists, and the caller may see all apps that use it.
+    pub async fn is_resource_visible(&self, provider: &str, id: &str) -> Result<bool, ClientError> {
+        let path = format!("/providers/{}/resources/{}", path_segment(provider), path_segment(id));
+        match self.without_secrets().http.get_json::<IgnoredAny>(&path).await {
+            Ok(_) => Ok(true),
+            Err(err) if err.is_not_found() => Ok(false),
+            Err(err) => Err(err),
+        }
+    }
+
     /// Deprovisions a resource. Returns `false` if it did not exist.
     pub async fn delete_resource(&self, provider: &str, id: &str) -> Result<bool, ClientError> {
         self.delete(&format!("/providers/{}/resources/{}", path_segment(provider), path_segment(id))).await

@@ -46,6 +46,11 @@ impl Client {
         self.http.send_json(Method::POST, "/releases", release).await
     }
 
+    /// Creates a release for a pushed image. The controller replaces the previous image's variables that the caller cannot see.
+    pub async fn create_image_release(&self, release: &Release) -> Result<Release, ClientError> {
+        self.http.send_json(Method::POST, "/releases?follow_image=true", release).await
+    }
+
     /// Creates a release from a backup or an export. It keeps its host folders, capabilities and devices.
     pub async fn restore_release(&self, release: &Release) -> Result<Release, ClientError> {
         self.http.send_json(Method::POST, "/releases?restored=true", release).await

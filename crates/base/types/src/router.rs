@@ -105,6 +105,11 @@ pub struct RoutePolicy {
 }
 
 impl RoutePolicy {
+    /// Whether the route asks visitors for a password, or admits only some networks.
+    pub fn is_private(&self) -> bool {
+        !self.users.is_empty() || !self.allowed_networks.is_empty()
+    }
+
     /// Returns the SHA-256 of salt and password in hexadecimal digits. The hash is a fast one, because every request needs it.
     pub fn password_hash(salt: &str, password: &str) -> String {
         format!("{:x}", Sha256::new().chain_update(salt).chain_update(password).finalize())

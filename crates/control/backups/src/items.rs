@@ -21,11 +21,6 @@ use crate::omissions;
 /// An RDB file of version 9 without keys. The eight zeros say that it has no checksum.
 const EMPTY_REDIS_DUMP: &[u8] = b"REDIS0009\xff\0\0\0\0\0\0\0\0";
 
-/// Whether `flynn cluster restore` is replacing the app's data, or was interrupted in that.
-pub fn is_half_restored(app: &App) -> bool {
-    app.meta.contains_key(flynn_core::apps::UNFINISHED_RESTORE)
-}
-
 pub(crate) struct Item {
     pub(crate) listed: ListedItem,
     /// Its data may be from before or from after an interrupted restore.
@@ -114,7 +109,7 @@ impl Listing {
             let names = apps.iter().map(|app| app.name.clone()).collect();
             self.items.push(Item {
                 listed: ListedItem { id: resource.id.clone(), kind: ItemKind::Database, description, apps: names },
-                is_half_restored: apps.iter().all(|app| is_half_restored(app)) && !apps.is_empty(),
+                is_half_restored: apps.iter().all(|app| app.is_half_restored()) && !apps.is_empty(),
                 source: Source::Database(Box::new(resource)),
             });
         } else {
@@ -135,7 +130,7 @@ impl Listing {
             let apps = vec![app.name.clone()];
             self.items.push(Item {
                 listed: ListedItem { id: volume.id.clone(), kind: ItemKind::Volume, description, apps },
-                is_half_restored: is_half_restored(app),
+                is_half_restored: app.is_half_restored(),
                 source: Source::Volume(Box::new((volume, app.clone()))),
             });
         }

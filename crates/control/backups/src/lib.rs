@@ -67,6 +67,5 @@ mod tasks;
 mod warnings;
 
 pub use api::endpoints;
-pub use items::is_half_restored;
 pub use source::dump_of;
 pub use tasks::tasks;

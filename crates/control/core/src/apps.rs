@@ -30,9 +30,6 @@ use crate::volumes::{LARGE_SIZE_META, parse_large_size};
 /// A generated name may be taken, because restored clusters have names from other word lists.
 const MAX_NAME_ATTEMPTS: u32 = 50;
 
-/// `flynn cluster restore` gives an app this metadata until all its data is back.
-pub const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
-
 /// Creates an app with its default route. An empty name is generated, and an empty `team` is chosen for the caller.
 pub async fn create(api: &ApiState, caller: &Caller, app: App, team: String) -> Result<App> {
     let (change, created) = begin_creation(api, caller, app, team).await?;
@@ -235,7 +232,8 @@ fn check_settings(old: &BTreeMap<String, String>, meta: &BTreeMap<String, String
 
     // Earlier releases have accepted any text, which must block neither other changes nor the restore of their backups.
     let new_size = meta.get(LARGE_SIZE_META).filter(|text| old.get(LARGE_SIZE_META) != Some(text));
-    if new_size.is_some_and(|text| parse_large_size(text).is_none()) && !old.contains_key(UNFINISHED_RESTORE) {
+    if new_size.is_some_and(|text| parse_large_size(text).is_none()) && !old.contains_key(app_meta::UNFINISHED_RESTORE)
+    {
         return Err(invalid("", format!("{LARGE_SIZE_META} must be a size, such as 100MB, or none")));
     }
     Ok(())

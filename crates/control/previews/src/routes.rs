@@ -66,7 +66,7 @@ impl Routes<'_> {
         }
 
         // If two domains have the same path, the restricted route wins.
-        paths.sort_by_key(|(.., policy)| !is_restricted(policy));
+        paths.sort_by_key(|(.., policy)| !policy.is_private());
         for (app, route, policy) in paths {
             let Some(owner) = roots.get(&route.domain).filter(|owner| owner.id != app.id) else { continue };
             for (root, _) in web_routes(change.sql(), owner).await?.into_iter().filter(|(root, _)| root.path == "/") {
@@ -111,10 +111,6 @@ fn web_service(app: &App) -> String {
     format!("{}-web", app.service_prefix())
 }
 
-fn is_restricted(policy: &RoutePolicy) -> bool {
-    !policy.users.is_empty() || !policy.allowed_networks.is_empty()
-}
-
 /// Returns the app's HTTP routes, each with the part of its policy that keeps visitors out.
 async fn http_routes(sql: &mut PgConnection, app: &App) -> Result<Vec<(Route, RoutePolicy)>> {
     let reference = routes::parent_ref(app);
@@ -152,7 +148,7 @@ async fn settings(sql: &mut PgConnection, original: &App) -> Result<Route> {
 async fn restrictions(sql: &mut PgConnection, original: &App) -> Result<BTreeMap<String, RoutePolicy>> {
     let all = http_routes(sql, original).await?;
     let has_root = all.iter().any(|(route, _)| route.path == "/");
-    let restricted = all.into_iter().filter(|(_, policy)| is_restricted(policy));
+    let restricted = all.into_iter().filter(|(_, policy)| policy.is_private());
     let mut by_path: BTreeMap<_, _> = restricted.map(|(route, policy)| (route.path, policy)).collect();
 
     // An app that only serves a restricted path must not be open at its new root.

@@ -88,7 +88,7 @@ pub(crate) async fn apply(
 /// A restore stops its apps while it replaces their data, and the apply would start them.
 pub(crate) fn check_no_restore(project: &StoredProject) -> Result<()> {
     let mut apps = project.members.values().map(|member| &member.owned.app);
-    let Some(app) = apps.find(|app| flynn_backups::is_half_restored(app)) else { return Ok(()) };
+    let Some(app) = apps.find(|app| app.is_half_restored()) else { return Ok(()) };
 
     let advice =
         "wait for its end. If it has failed, have it repeated, or delete the app if the restore has created it";

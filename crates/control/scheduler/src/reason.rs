@@ -136,6 +136,7 @@ impl fmt::Display for Reason {
             }
             Self::Unschedulable(hosts) => write!(f, "no host with its tags takes jobs: {hosts}"),
             Self::VolumeHost { volume, host, why } => {
+                // `flynn-host status` finds the host in these words.
                 write!(
                     f,
                     "its volume {volume} is on {host}, which {why}; decommission the volume to start without its data"

@@ -23,7 +23,7 @@ use crate::saved::{SavedApp, SavedCluster};
 use crate::scratch::Server;
 use crate::tenants::Tenants;
 use crate::variables::Redirection;
-use crate::{Cluster, UNFINISHED, app_data, copy, files, projects, report, routes};
+use crate::{Cluster, app_data, copy, files, projects, report, routes};
 
 const MAX_CONCURRENT_COPIES: usize = 4;
 /// A repository's manifest refers to its other files, so only copying the manifest changes the repository.
@@ -208,7 +208,7 @@ impl<'a> Restore<'a> {
         let client = &self.cluster.client;
         for Member { plan, app, snapshot, .. } in &mut progress.members {
             let mut meta = snapshot.insert(Snapshot::take(client, app).await?).app().meta.clone();
-            meta.insert(UNFINISHED.to_owned(), self.cluster.ids.mark(&app.id, &plan.saved.app.id));
+            meta.insert(app_meta::UNFINISHED_RESTORE.to_owned(), self.cluster.ids.mark(&app.id, &plan.saved.app.id));
             // The restore waits for exactly the saved number of jobs.
             ScalingSettings::default().write(&mut meta);
             client.set_app_meta(&app.id, &meta).await.with_context(|| format!("mark app {}", app.name))?;
@@ -316,7 +316,7 @@ impl<'a> Restore<'a> {
 
         // The backup may have been made in the middle of another restore.
         let mut meta = saved_meta(&saved.app);
-        meta.remove(UNFINISHED);
+        meta.remove(app_meta::UNFINISHED_RESTORE);
 
         // Older settings could delete all previews, or give them data that somebody has withdrawn since.
         if let Some(live) = plan.existing() {
@@ -359,7 +359,7 @@ impl<'a> Restore<'a> {
         new.meta = saved_meta(saved);
         let created = loop {
             new.id = candidates.next().unwrap_or_else(|| Uuid::new_v4().to_string());
-            new.meta.insert(UNFINISHED.to_owned(), ids.mark(&new.id, &saved.id));
+            new.meta.insert(app_meta::UNFINISHED_RESTORE.to_owned(), ids.mark(&new.id, &saved.id));
             match client.create_app_in_team(&new, Some(team)).await {
                 // The same code also says that the name is taken.
                 Err(err) if has_code(&err, ErrorCode::ObjectExists) && err.to_string().contains(&new.id) => {}

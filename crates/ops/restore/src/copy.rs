@@ -52,9 +52,9 @@ pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Res
 /// A domain that redirects would lead the visitors of the copy to the original.
 fn model_domain(saved: &SavedApp, cluster_domain: &str) -> Option<String> {
     let policy = |route: &Route| saved.route_policies.get(&route.id).cloned().unwrap_or_default();
-    let is_restricted = |domain: &str| {
+    let is_private = |domain: &str| {
         let mut policies = saved.routes.iter().filter(|route| route.domain == domain).map(policy);
-        policies.any(|policy| !policy.users.is_empty() || !policy.allowed_networks.is_empty())
+        policies.any(|policy| policy.is_private())
     };
 
     let own_domain = format!("{}.{cluster_domain}", saved.app.name);
@@ -62,7 +62,7 @@ fn model_domain(saved: &SavedApp, cluster_domain: &str) -> Option<String> {
         saved.routes.iter().filter(|route| route.kind == RouteKind::Http && route.path == "/" && route.port == 0);
     let serving = roots.filter(|route| policy(route).redirect_to.is_empty());
     serving
-        .max_by_key(|route| (route.domain == own_domain, is_restricted(&route.domain)))
+        .max_by_key(|route| (route.domain == own_domain, is_private(&route.domain)))
         .map(|route| route.domain.clone())
 }
 

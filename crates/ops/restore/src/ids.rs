@@ -19,7 +19,7 @@ impl Ids {
         std::iter::once(saved_id.to_owned()).chain(successors).collect()
     }
 
-    /// Returns the value of [`crate::UNFINISHED`] for an app that gets the data of a saved app.
+    /// Returns the value of `app_meta::UNFINISHED_RESTORE` for an app that gets the data of a saved app.
     pub(crate) fn mark(&self, app_id: &str, saved_id: &str) -> String {
         self.derive(&format!("unfinished {app_id} {saved_id}"))
     }

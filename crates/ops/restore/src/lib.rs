@@ -14,7 +14,7 @@
 //! ```
 //!
 //! An app keeps running while its releases, files and databases are prepared beside the live ones. It is then stopped and
-//! switched over, and is switched back if that fails. During the switch its metadata has [`UNFINISHED`], so the next
+//! switched over, and is switched back if that fails. During the switch its metadata has a mark, so the next
 //! restore reports an interrupted one and repeats it.
 //!
 //! **Invariant:** a restore drops only databases that it has loaded itself, and changes the rows of no app outside its plan.
@@ -62,9 +62,6 @@ use error::{Result, ResultExt as _, failure};
 use plan::{Plan, Target};
 use saved::SavedCluster;
 use survey::LiveCluster;
-
-/// The metadata key that marks an app during its restore.
-pub const UNFINISHED: &str = "flynn-restore-unfinished";
 
 /// The controller's URL inside the cluster.
 pub const CONTROLLER: &str = "http://controller.discoverd";

@@ -9,10 +9,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_types::access::DEFAULT_TEAM;
+use flynn_types::controller::app_meta;
 
 pub(crate) use databases::{DatabaseAction, displaced_by, is_former};
 
-use crate::UNFINISHED;
 use crate::ids::Ids;
 use crate::projects::Membership;
 use crate::saved::SavedApp;
@@ -174,7 +174,9 @@ fn match_by_name<'a>(
 /// Only an interrupted restore of the same copy may be repeated.
 fn match_copy<'a>(saved: &SavedApp, namesake: Option<&'a LiveApp>, team: &str, ids: &Ids) -> Target<'a> {
     let Some(live) = namesake else { return Target::New };
-    if live.team == team && live.app.meta.get(UNFINISHED) == Some(&ids.mark(&live.app.id, &saved.app.id)) {
+    if live.team == team
+        && live.app.meta.get(app_meta::UNFINISHED_RESTORE) == Some(&ids.mark(&live.app.id, &saved.app.id))
+    {
         return Target::Existing(live);
     }
     Target::Refused(format!("the app {} exists: choose another name for the copy", saved.app.name))
@@ -192,7 +194,7 @@ fn refuse_if_incomplete<'a>(saved: &SavedApp, target: Target<'a>) -> Target<'a> 
         ));
     }
     match (&target, saved.missing_volumes.first()) {
-        (Target::Existing(live), Some(path)) if !live.app.meta.contains_key(UNFINISHED) => Target::Refused(format!(
+        (Target::Existing(live), Some(path)) if !live.app.is_half_restored() => Target::Refused(format!(
             "the backup lacks its volume at {path}. Choose another backup, or restore the rest with `--app {} --as NAME`",
             saved.app.name
         )),

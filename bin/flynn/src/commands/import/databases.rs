@@ -1,4 +1,4 @@
-//! Gives an imported app databases of its own. No variable of the copy may lead to a database of the original.
+//! Creates the databases of an imported app. No variable of the copy may lead to a database of the original.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Gives an imported app its routes. The copy must not be more open than the original.
+//! Creates the routes of an imported app. The copy must not be more open than the original.
 
 use flynn_controller_client::ClientError;
 use flynn_types::error::ErrorCode;
@@ -23,7 +23,7 @@ impl Import<'_> {
         }
 
         let mut policies = self.contents.extras.route_policies.values();
-        if let Some(policy) = policies.find(|it| !it.users.is_empty() || !it.allowed_networks.is_empty()) {
+        if let Some(policy) = policies.find(|policy| policy.is_private()) {
             let policy = RoutePolicy { redirect_to: String::new(), ..policy.clone() };
             for route in controller.app_routes(app).await? {
                 controller.set_route_policy(app, &route.id, &policy).await?;

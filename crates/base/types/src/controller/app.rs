@@ -32,6 +32,8 @@ pub mod app_meta {
     pub const CRON_VOLUME: &str = "cron.volume";
     /// Stands for the app's name in the names of its services, which stay when the app is renamed. The controller sets it.
     pub const SERVICE_PREFIX: &str = "flynn-service-prefix";
+    /// `flynn cluster restore` sets this before it switches the app, and removes it when all the app's data is back.
+    pub const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
 }
 
 /// Default timeout for each step of a deployment, in seconds.
@@ -111,6 +113,11 @@ impl App {
     /// Whether the platform needs a running job of this app at all times.
     pub fn is_critical(&self) -> bool {
         self.has(app_meta::CRITICAL)
+    }
+
+    /// Whether `flynn cluster restore` is replacing the app's data, or was interrupted in that.
+    pub fn is_half_restored(&self) -> bool {
+        self.meta.contains_key(app_meta::UNFINISHED_RESTORE)
     }
 
     /// How long new jobs must stay up before their deployment succeeds. Updates check system apps by their health instead.

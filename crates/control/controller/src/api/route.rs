@@ -1,6 +1,7 @@
 //! Routes and their certificates.
 
 mod policy;
+mod requested;
 pub(super) mod status;
 
 use axum::Json;
@@ -13,7 +14,7 @@ use flynn_endpoints::{Endpoints, RawBody};
 use flynn_store as store;
 use flynn_store::Result;
 use flynn_types::access::Action;
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::Route;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -62,14 +63,10 @@ async fn create(
     Authorized(app): Authorized,
     body: RawBody,
 ) -> Result<Json<Route>> {
-    let mut route: Route = body.decode()?;
-    let mut change = api.change().await?;
-    if route.kind == RouteKind::Http && !body.fields.contains_key("maintenance") {
-        route.maintenance = routes::is_in_maintenance(&mut change, &app).await?;
-    }
+    let route: Route = body.decode()?;
 
-    let drains = body.fields.get("drain_backends").and_then(serde_json::Value::as_bool);
-    let created = routes::insert(&api, &mut change, Some(&caller), &app, route, drains).await?;
+    let mut change = api.change().await?;
+    let created = requested::insert(&api, &mut change, &caller, &app, route, Some(&body.fields)).await?;
     change.commit().await?;
     Ok(Json(created))
 }

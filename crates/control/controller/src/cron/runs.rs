@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use chrono::TimeDelta;
 use flynn_core::ApiState;
-use flynn_core::apps::UNFINISHED_RESTORE;
 use flynn_core::hosts::{self, host_error};
 use flynn_core::jobs::{JobPlan, log_end};
 use flynn_host_client::Client as HostClient;
@@ -72,7 +71,7 @@ async fn step(api: &ApiState, active: &mut ActiveRun) -> Result<()> {
 async fn plan(api: &ApiState, active: &ActiveRun) -> Result<JobPlan> {
     // The error is transient, so the run waits.
     let app = store::app::get(&mut *api.sql().await?, &active.app_id).await?;
-    if app.meta.contains_key(UNFINISHED_RESTORE) {
+    if app.is_half_restored() {
         return Err(ApiError::unavailable("no scheduled job starts while the restore of the app is unfinished").into());
     }
 

@@ -11,7 +11,7 @@ use flynn_types::controller::Release;
 use flynn_types::image::DEFAULT_ENTRYPOINT;
 use sqlx::PgConnection;
 
-/// Gives each hidden variable that still has the value of the present image the value of the new image, or removes it.
+/// Replaces each hidden variable that still has the value of the present image by that of the new image, or removes it.
 pub(super) async fn follow_new_image(sql: &mut PgConnection, release: &mut Release, present: &Release) -> Result<()> {
     let old = variables_of_image(sql, present).await?;
     let mut new = variables_of_image(sql, release).await?;

@@ -46,7 +46,7 @@ pub async fn set_policy(change: &mut Change, app: &App, route: &Route, mut polic
     if route.kind != RouteKind::Http {
         return Err(invalid("", "only an HTTP route can have a policy"));
     }
-    let restricts = !policy.users.is_empty() || !policy.allowed_networks.is_empty() || !policy.redirect_to.is_empty();
+    let restricts = policy.is_private() || !policy.redirect_to.is_empty();
     if restricts && flynn_catalogue::Catalogue::own().reserves_service(&route.service) {
         return Err(invalid(
             "",

@@ -94,7 +94,7 @@ pub(crate) async fn put_back(
     removed: RemovedRoute,
 ) -> Result<Option<String>> {
     let name = address(&removed.route);
-    let was_protected = !removed.policy.users.is_empty() || !removed.policy.allowed_networks.is_empty();
+    let was_protected = removed.policy.is_private();
     let advice =
         if was_protected { ". If you add it again, also set its password or its allowed networks" } else { "" };
 

@@ -21,9 +21,6 @@ const PASSING_REASONS: [&str; 6] = [
     "a job of another release",
 ];
 
-/// `flynn cluster restore` gives an app this metadata while it has stopped the app for the switch.
-const UNFINISHED_RESTORE: &str = "flynn-restore-unfinished";
-
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) certificates: Vec<(CertificateRow, CertificateSource)>,
@@ -54,7 +51,7 @@ impl Records {
         let mut records = Self::default();
         records.read_certificates(&controller, &apps).await?;
 
-        let half_restored = apps.values().filter(|app| app.meta.contains_key(UNFINISHED_RESTORE));
+        let half_restored = apps.values().filter(|app| app.is_half_restored());
         records.half_restored_apps = half_restored.map(|app| app.name.clone()).collect();
 
         records.created_at = apps.values().filter_map(|app| app.created_at?.0).min();

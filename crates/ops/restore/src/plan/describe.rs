@@ -5,7 +5,6 @@ use flynn_types::controller::ResourceAttachment;
 use flynn_types::operation::former_name;
 
 use super::{AppPlan, DatabaseAction, Plan, Target, displaced_by, is_former};
-use crate::UNFINISHED;
 use crate::survey::LiveCluster;
 
 impl Plan<'_> {
@@ -17,7 +16,7 @@ impl Plan<'_> {
     fn describe_app(&self, app: &AppPlan<'_>, live: &LiveCluster) -> PlannedApp {
         let (fate, refusal) = match &app.target {
             Target::New => (RestoreAction::Created, None),
-            Target::Existing(it) if it.app.meta.contains_key(UNFINISHED) => (RestoreAction::Finished, None),
+            Target::Existing(it) if it.app.is_half_restored() => (RestoreAction::Finished, None),
             Target::Existing(_) => (RestoreAction::Replaced, None),
             Target::LeftOut => (RestoreAction::LeftOut, None),
             Target::Refused(reason) => (RestoreAction::LeftOut, Some(reason.clone())),

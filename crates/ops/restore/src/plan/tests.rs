@@ -175,17 +175,17 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
         ("a copy", |it| _ = it.own(&[]).copy(), "new in web"),
         (
             "a copy onto an app that a developer has marked",
-            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, "true"),
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(app_meta::UNFINISHED_RESTORE, "true"),
             "refused: the app twin exists",
         ),
         (
             "a copy onto an app with the mark of another",
-            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, &ids().mark("8", "1")),
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(app_meta::UNFINISHED_RESTORE, &ids().mark("8", "1")),
             "refused: the app twin exists",
         ),
         (
             "an interrupted copy",
-            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(UNFINISHED, &ids().mark("9", "1")),
+            |it| _ = it.copy().add("9", "twin", "web", &[]).meta(app_meta::UNFINISHED_RESTORE, &ids().mark("9", "1")),
             "replaces twin",
         ),
         ("no dump", |it| it.saved[0].missing_databases.push("db".into()), "refused: the backup lacks the data"),

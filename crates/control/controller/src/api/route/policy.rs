@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use flynn_core::ApiState;
 use flynn_core::auth::{Authorized, Caller, Permission};
-use flynn_core::routes::{self, insert, parent_ref};
+use flynn_core::routes::{self, parent_ref};
 use flynn_endpoints::{Endpoints, Input, RawBody, RouteWithPolicy};
 use flynn_store as store;
 use flynn_store::Result;
@@ -14,6 +14,9 @@ use flynn_store::route_policy::Policies;
 use flynn_types::access::Action;
 use flynn_types::router::{Route, RoutePolicy};
 use flynn_types::scaling::ServedPolicy;
+use serde_json::Value;
+
+use super::requested::insert;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -60,15 +63,11 @@ async fn create(
     Authorized(app): Authorized,
     body: RawBody,
 ) -> Result<Json<Route>> {
-    let RouteWithPolicy { mut route, policy } = body.decode()?;
-    let drains = body.fields.get("route").and_then(|route| route["drain_backends"].as_bool());
+    let RouteWithPolicy { route, policy } = body.decode()?;
+    let fields = body.fields.get("route").and_then(Value::as_object);
 
     let mut change = api.change().await?;
-    if body.fields.get("route").is_some_and(|route| route.get("maintenance").is_none()) {
-        route.maintenance = routes::is_in_maintenance(&mut change, &app).await?;
-    }
-
-    let created = insert(&api, &mut change, Some(&caller), &app, route, drains).await?;
+    let created = insert(&api, &mut change, &caller, &app, route, fields).await?;
     routes::set_policy(&mut change, &app, &created, policy).await?;
     change.commit().await?;
     Ok(Json(created))
