@@ -87,7 +87,7 @@ pub(crate) fn is_archive(path: &Path) -> bool {
 
 /// Unpacks an archive into a directory. `owner` overrides the owners in the archive.
 pub(crate) fn unpack(archive: &Path, to: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
-    fs::create_dir_all(to)?;
+    copy::create_dirs(to, owner)?;
     let mut tar = tar::Archive::new(decompressed(File::open(archive)?)?);
     tar.set_preserve_permissions(true);
     tar.set_preserve_ownerships(owner.is_none());

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::IgnoreRules;
 use crate::copy::{self, Attributes};
+use crate::mount_point::{NewDirs, remove_all};
 use crate::snapshot::Snapshot;
 
 /// A directory whose new contents stay out of the image. Build jobs lack the privilege for real mounts.
@@ -19,8 +20,10 @@ pub(crate) struct Cache {
 
 #[derive(Debug)]
 enum OriginalDirectory {
-    /// The directory was empty or missing. A symlink to the cache replaces it.
-    Empty(Option<Metadata>),
+    /// A symlink to the cache takes the directory's place.
+    Missing(NewDirs),
+    /// A symlink to the cache replaces the directory.
+    Empty(Metadata),
     /// The directory has files, so it stays. The cache's files are copied in, and all additions move back afterwards.
     Full { files: Snapshot, cache: PathBuf },
 }
@@ -40,31 +43,32 @@ impl Cache {
         }
         // The command may run as any user.
         fs::set_permissions(cache, Permissions::from_mode(0o777))?;
-        if metadata.is_some() {
-            fs::remove_dir(&path)?;
-        } else if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent)?;
-        }
+        let original = match metadata {
+            Some(metadata) => fs::remove_dir(&path).map(|()| OriginalDirectory::Empty(metadata))?,
+            None => OriginalDirectory::Missing(NewDirs::create(path.parent().unwrap_or(&path))?),
+        };
         symlink(cache, &path)?;
-        Ok(Self { path, original: OriginalDirectory::Empty(metadata) })
+        Ok(Self { path, original })
     }
 
-    /// Restores the directory. As with Docker, a missing one is left behind empty.
+    /// Restores the directory. As with Docker, a missing one is missing again.
     pub(crate) fn close(self) -> io::Result<()> {
         match self.original {
+            OriginalDirectory::Missing(parents) => {
+                fs::remove_file(&self.path)?;
+                parents.remove();
+                Ok(())
+            }
             OriginalDirectory::Empty(metadata) => {
                 fs::remove_file(&self.path)?;
                 fs::create_dir(&self.path)?;
-                let Some(metadata) = metadata else { return Ok(()) };
                 chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
                 fs::set_permissions(&self.path, metadata.permissions())
             }
             OriginalDirectory::Full { files, cache } => {
                 fs::remove_dir_all(&cache)?;
                 fs::create_dir(&cache)?;
-                copy_additions(&self.path, &files, &cache)?.into_iter().try_for_each(|path| {
-                    if path.symlink_metadata()?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
-                })
+                copy_additions(&self.path, &files, &cache)?.iter().try_for_each(|path| remove_all(path))
             }
         }
     }
@@ -72,7 +76,6 @@ impl Cache {
 
 /// Copies the entries of `from` that the image's `files` lack. Returns the topmost ones.
 fn copy_additions(from: &Path, files: &Snapshot, to: &Path) -> io::Result<Vec<PathBuf>> {
-    let attributes = Attributes { owner: None, mode: None, from_git: false };
     let mut copied: Vec<PathBuf> = Vec::new();
     // A directory's contents directly follow it in the list.
     for path in Snapshot::list(from, &BTreeSet::new())?.new_since(files) {
@@ -82,7 +85,7 @@ fn copy_additions(from: &Path, files: &Snapshot, to: &Path) -> io::Result<Vec<Pa
         }
         let target = to.join(path);
         fs::create_dir_all(target.parent().unwrap_or(to))?;
-        copy::copy(&source, &target, attributes, &IgnoreRules::default())?;
+        copy::copy(&source, &target, Attributes::UNCHANGED, &IgnoreRules::default())?;
         copied.push(source);
     }
     Ok(copied)
@@ -102,7 +105,7 @@ mod tests {
         fs::create_dir(path.join("folder")).unwrap();
         fs::write(path.join("folder/file"), "1").unwrap();
         cache.close().unwrap();
-        assert!(path.symlink_metadata().unwrap().is_dir() && fs::read_dir(&path).unwrap().next().is_none());
+        assert!(!root.path().join("a").exists(), "the image's user could not write there");
         let cache = open();
         assert_eq!(fs::read_to_string(path.join("folder/file")).unwrap(), "1");
         cache.close().unwrap();

@@ -4,9 +4,16 @@ use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use crate::IgnoreRules;
+use crate::glob::{WILDCARDS, matches};
 use crate::mode::Mode;
+
+/// The time of the files from git. With that of their commit, a compiler whose cache is newer would take them for unchanged.
+/// With a time for each file, `make` would generate some of them again.
+static BUILD_TIME: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// The owner and mode of copied files.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +26,7 @@ pub(crate) struct Attributes {
     pub(crate) from_git: bool,
 }
 
-/// Returns the sorted paths in `root` that match a glob with `*` and `?`. A glob with `..` matches nothing. With
+/// Returns the sorted paths in `root` that match a glob. A glob with `..` matches nothing. With
 /// `keeps_parents`, `**` matches any number of directories.
 pub(crate) fn find(root: &Path, name: &str, keeps_parents: bool) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![root.to_owned()];
@@ -31,7 +38,7 @@ pub(crate) fn find(root: &Path, name: &str, keeps_parents: bool) -> io::Result<V
         for location in found {
             if keeps_parents && part == "**" && location.is_dir() {
                 next.extend(all_dirs(location)?);
-            } else if !part.contains(['*', '?']) {
+            } else if !part.contains(WILDCARDS) {
                 next.extend(Some(location.join(part)).filter(|path| path.symlink_metadata().is_ok()));
             } else if location.is_dir() {
                 for entry in fs::read_dir(location)? {
@@ -65,15 +72,16 @@ fn all_dirs(top: PathBuf) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Whether a name matches a glob with `*` and `?`.
-pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    match (pattern, name) {
-        ([], []) => true,
-        ([b'*', rest @ ..], _) => (0..=name.len()).any(|at| matches(rest, &name[at..])),
-        ([b'?', pattern @ ..], [_, name @ ..]) => matches(pattern, name),
-        ([first, pattern @ ..], [same, name @ ..]) if first == same => matches(pattern, name),
-        _ => false,
+/// Creates a directory and its parents. Returns those that were missing, the deepest first. Only they get the owner.
+pub(crate) fn create_dirs(path: &Path, owner: Option<(u32, u32)>) -> io::Result<Vec<PathBuf>> {
+    let missing: Vec<_> =
+        path.ancestors().take_while(|dir| dir.symlink_metadata().is_err()).map(Path::to_owned).collect();
+    fs::create_dir_all(path)?;
+
+    if let Some((uid, gid)) = owner {
+        missing.iter().try_for_each(|dir| lchown(dir, Some(uid), Some(gid)))?;
     }
+    Ok(missing)
 }
 
 /// Copies a file or a directory's contents, skipping the `excluded` paths.
@@ -93,6 +101,8 @@ fn copy_below(
     if metadata.is_dir() {
         if !to.is_dir() {
             fs::create_dir(to)?;
+            attributes.set(to, Some(&metadata), 0o755)?;
+        } else if !location.is_empty() && !to.is_symlink() && attributes.changes_existing_dirs() {
             attributes.set(to, Some(&metadata), 0o755)?;
         }
         let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
@@ -114,7 +124,9 @@ fn copy_below(
     }
     fs::copy(from, to)?;
     attributes.set(to, Some(&metadata), if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 })?;
-    fs::File::open(to)?.set_modified(metadata.modified()?)
+
+    let modified_at = if attributes.from_git { *BUILD_TIME } else { metadata.modified()? };
+    fs::File::open(to)?.set_modified(modified_at)
 }
 
 /// Writes a file whose text is in the Dockerfile.
@@ -133,6 +145,13 @@ fn remove_existing(at: &Path) -> io::Result<()> {
 }
 
 impl Attributes {
+    pub(crate) const UNCHANGED: Self = Self { owner: None, mode: None, from_git: false };
+
+    /// `--chown` and `--chmod` also apply to the subdirectories that an earlier step has created.
+    fn changes_existing_dirs(self) -> bool {
+        self.mode.is_some() || self.owner.is_some_and(|owner| owner != (0, 0))
+    }
+
     /// `default` is the mode for heredocs and files from git.
     fn set(self, path: &Path, original: Option<&Metadata>, default: u32) -> io::Result<()> {
         let (uid, gid) = self.owner.or(original.map(|original| (original.uid(), original.gid()))).unwrap_or_default();
@@ -148,6 +167,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_new_owner_gets_the_subdirectories_that_exist_but_not_the_target() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |name: &str| root.path().join(name);
+        for dir in ["code/public", "app/public"] {
+            fs::create_dir_all(at(dir)).unwrap();
+        }
+
+        let attributes = Attributes { owner: Some((7, 8)), mode: None, from_git: true };
+        copy(&at("code"), &at("app"), attributes, &IgnoreRules::default()).unwrap();
+
+        assert_eq!(["app", "app/public"].map(|dir| at(dir).metadata().unwrap().uid()), [0, 7]);
+    }
+
+    #[test]
     fn globs_match_several_files() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir_all(root.path().join("a/src")).unwrap();
@@ -157,6 +190,7 @@ mod tests {
         for (name, files) in [
             ("package*.json", &["package-lock.json", "package.json"][..]),
             ("./a/?.c", &["a/b.c"]),
+            ("packag[e].json", &["package.json"]),
             ("*/*/d.c", &["a/src/d.c"]),
             (".", &[""]),
             ("none", &[]),

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use sha2::{Digest as _, Sha256};
 
 use crate::IgnoreRules;
-use crate::copy::matches;
+use crate::glob::matches;
 
 /// File digests by path. They do not depend on modification times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -54,7 +54,8 @@ impl IgnoreRules {
 
     /// Whether a path relative to the build context is excluded.
     pub fn excludes(&self, path: &str) -> bool {
-        let path: Vec<_> = path.chars().collect();
+        // An archive ends the name of a directory with a slash, after which `dir/*` would match an empty name.
+        let path: Vec<_> = path.trim_end_matches('/').chars().collect();
         self.0.iter().fold(false, |excluded, pattern| {
             // Match only the patterns that could change the result.
             if pattern.negated == excluded && pattern.matches(&path) { !pattern.negated } else { excluded }
@@ -184,6 +185,8 @@ mod tests {
             ("**/*.md", "a/b/c.md", true),
             ("**/test/*.rs", "a/test/b.rs", true),
             ("**/test/*.rs", "latest/b.rs", false),
+            ("a/*", "a/", false),
+            ("a/*", "a/b/", true),
             ("a/**", "a", false),
             ("a/**", "a/b/c", true),
             ("a/**/b", "a/b", true),

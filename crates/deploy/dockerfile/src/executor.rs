@@ -1,7 +1,6 @@
 //! Executes instructions in this process's file system.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
@@ -15,7 +14,7 @@ use crate::mode::Mode;
 use crate::mount_emulation::Mounts;
 use crate::repository::is_repository;
 use crate::settings::Settings;
-use crate::{Command, Copy, IgnoreRules, Instruction, Run, StepError, add, print_line, users};
+use crate::{Command, Copy, IgnoreRules, Instruction, Run, StepError, add, glob, print_line, users};
 
 const ETC: &str = "/etc";
 /// The default `PATH` of commands.
@@ -41,8 +40,12 @@ impl Executor<'_> {
             Instruction::Run(run) => self.run(run),
             Instruction::Copy(copy) => self.copy(copy),
             Instruction::Workdir(_) => {
+                // As in Docker, a new directory belongs to the `USER`, unless that user is only created later.
+                let user = users::find(&self.settings.image.user, Path::new(ETC)).ok();
                 let path = self.settings.resolve_path("");
-                Ok(fs::create_dir_all(&path).map_err(FileError::at("make", &path))?)
+                copy::create_dirs(&path, user.map(|user| (user.uid, user.gid)))
+                    .map_err(FileError::at("make", &path))?;
+                Ok(())
             }
             Instruction::Note(Some(text)) => {
                 print_line(&format!(" !     {text}"));
@@ -67,7 +70,7 @@ impl Executor<'_> {
         process.args(words).env_clear().env("PATH", PATH).env("HOME", &user.home);
         // For each command again, because the last one may have installed the image's certificates.
         process.envs(self.build_env.variables(self.dir).map_err(FileError::at("write to", self.dir))?);
-        process.envs(self.settings.proxies()).envs(&image.arguments).envs(&image.env);
+        process.envs(self.settings.proxies()).envs(&image.env).envs(&image.arguments);
         process.current_dir(self.settings.resolve_path("")).uid(user.uid).gid(user.gid).stdin(Stdio::null());
         let mounts = Mounts::open(&run.mounts, self, &mut process)?;
         let status = process.status().map_err(|err| StepError::Start { program: program.clone(), err })?;
@@ -109,15 +112,16 @@ impl Executor<'_> {
                 add::unpack(&file, &target, copy.owner.is_some().then_some(owner).flatten())
                     .map_err(FileError::at("unpack", &file))?;
             }
-            if files.is_empty() && copy.documents.is_empty() {
-                return Ok(());
-            }
         }
+        if files.is_empty() && copy.documents.is_empty() {
+            return Ok(());
+        }
+
         let several = files.len() + copy.documents.len() > 1;
         let into = several || matches!(text.rsplit('/').next(), Some("" | ".")) || target.is_dir();
         let dir = if into { Some(target.as_path()) } else { target.parent() };
         if let Some(dir) = dir {
-            fs::create_dir_all(dir).map_err(FileError::at("make", dir))?;
+            copy::create_dirs(dir, owner).map_err(FileError::at("make", dir))?;
         }
         let destination = |name: &Path| if into { target.join(name) } else { target.clone() };
         for SourceFile { file, attributes, location: relative } in &files {
@@ -127,7 +131,7 @@ impl Executor<'_> {
                 None => destination(Path::new(file.file_name().unwrap_or_default())),
             };
             if let Some(dir) = relative.as_ref().and_then(|_| to.parent()) {
-                fs::create_dir_all(dir).map_err(FileError::at("make", dir))?;
+                copy::create_dirs(dir, owner).map_err(FileError::at("make", dir))?;
             }
             copy::copy(file, &to, *attributes, &excluded).map_err(FileError::at("copy to", &to))?;
         }
@@ -172,7 +176,9 @@ impl Executor<'_> {
             }
             let found = copy::find(source, &name, copy.keeps_parents);
             let found = found.map_err(FileError::at("look for files in", source))?;
-            if found.is_empty() {
+            // As in Docker, a pattern may match nothing. Dockerfiles use that for optional files.
+            let is_optional = name.contains(glob::WILDCARDS) && !name.split('/').any(|part| part == "..");
+            if found.is_empty() && !is_optional {
                 let origin = if from_git { "code" } else { "stage" };
                 return Err(StepError::Invalid(format!("the {origin} has no file {name}")));
             }

@@ -10,15 +10,23 @@ use flynn_receiver_client::FileError;
 use crate::cache_mount::Cache;
 use crate::copy::{self, Attributes};
 use crate::executor::Executor;
+use crate::mount_point::{Covered, NewDirs, remove_all};
 use crate::{IgnoreRules, Mount, MountKind, SecretMount, StepError, print_line};
 
 /// The active mounts of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Mounts {
-    caches: Vec<Cache>,
+    /// One mount may lie in another, so these are undone in reverse order.
+    changes: Vec<Change>,
     /// The backing directories of `tmpfs` mounts.
     tmpfs_dirs: Vec<PathBuf>,
-    files: Vec<AddedFiles>,
+}
+
+#[derive(Debug)]
+enum Change {
+    Cache(Cache),
+    Files(AddedFiles),
+    Covered(Covered),
 }
 
 /// Files that were added to a directory.
@@ -26,8 +34,7 @@ pub(crate) struct Mounts {
 struct AddedFiles {
     dir: PathBuf,
     cleanup: Cleanup,
-    /// The topmost directory that had to be created, if any.
-    created: Option<PathBuf>,
+    created: NewDirs,
 }
 
 #[derive(Debug)]
@@ -49,11 +56,11 @@ impl Mounts {
                 MountKind::Cache(name) => {
                     let name = executor.settings.expand(name)?.trim_matches('/').replace('/', "_");
                     let cache = Cache::open(target.clone(), &executor.dir.join("caches").join(name));
-                    open.caches.push(cache.map_err(failed)?);
+                    open.changes.push(Change::Cache(cache.map_err(failed)?));
                 }
                 MountKind::Tmpfs => {
                     let dir = executor.dir.join(format!("scratch{}", open.tmpfs_dirs.len()));
-                    open.caches.push(Cache::open(target.clone(), &dir).map_err(failed)?);
+                    open.changes.push(Change::Cache(Cache::open(target.clone(), &dir).map_err(failed)?));
                     open.tmpfs_dirs.push(dir);
                 }
                 MountKind::Bind { from, source } => {
@@ -63,18 +70,18 @@ impl Mounts {
                     let attributes = Attributes { owner, mode: None, from_git };
                     let metadata = source.symlink_metadata().map_err(FileError::at("find", &source))?;
                     let added = if metadata.is_dir() { AddedFiles::dir(&target) } else { AddedFiles::file(&target) };
-                    open.files.push(added.map_err(FileError::at("make room for", &target))?);
+                    let added = added.map_err(FileError::at("make room for", &target))?;
+
                     for (from, to) in pairs(&source, &target).map_err(FileError::at("read", &source))? {
                         if to.symlink_metadata().is_ok() {
-                            return Err(format!(
-                                "the image has {} already: nothing can be mounted there",
-                                to.display()
-                            )
-                            .into());
+                            let saved = executor.dir.join(format!("covered{}", open.changes.len()));
+                            let covered = Covered::put_aside(to.clone(), saved);
+                            open.changes.push(Change::Covered(covered.map_err(FileError::at("put aside", &to))?));
                         }
                         copy::copy(&from, &to, attributes, &IgnoreRules::default())
                             .map_err(FileError::at("copy to", &to))?;
                     }
+                    open.changes.push(Change::Files(added));
                 }
                 MountKind::Secret(secret) => {
                     let Some(value) = secret_value(secret, executor)? else { continue };
@@ -82,7 +89,7 @@ impl Mounts {
                         process.env(variable, value);
                     }
                     if !mount.target.is_empty() {
-                        open.files.push(AddedFiles::file(&target).map_err(failed)?);
+                        open.changes.push(Change::Files(AddedFiles::file(&target).map_err(failed)?));
                         let attributes =
                             Attributes { owner: Some(secret.owner), mode: Some(secret.mode.into()), from_git: false };
                         copy::write(value, &target, attributes).map_err(FileError::at("write", &target))?;
@@ -93,10 +100,14 @@ impl Mounts {
         Ok(open)
     }
 
-    /// Removes the mounts in reverse order.
     pub(crate) fn close(self) -> io::Result<()> {
-        self.files.into_iter().rev().try_for_each(AddedFiles::remove)?;
-        self.caches.into_iter().rev().try_for_each(Cache::close)?;
+        for change in self.changes.into_iter().rev() {
+            match change {
+                Change::Cache(cache) => cache.close()?,
+                Change::Files(files) => files.remove()?,
+                Change::Covered(covered) => covered.put_back()?,
+            }
+        }
         self.tmpfs_dirs.into_iter().try_for_each(fs::remove_dir_all)
     }
 }
@@ -124,41 +135,25 @@ fn secret_value<'a>(secret: &SecretMount, executor: &'a Executor<'_>) -> Result<
 
 impl AddedFiles {
     fn dir(path: &Path) -> io::Result<Self> {
-        let created = create_dirs(path)?;
+        let created = NewDirs::create(path)?;
         Ok(Self { dir: path.to_owned(), cleanup: Cleanup::AllBut(list(path)?), created })
     }
 
     fn file(path: &Path) -> io::Result<Self> {
         let dir = path.parent().unwrap_or(path);
-        Ok(Self { dir: dir.to_owned(), cleanup: Cleanup::File(path.to_owned()), created: create_dirs(dir)? })
+        Ok(Self { dir: dir.to_owned(), cleanup: Cleanup::File(path.to_owned()), created: NewDirs::create(dir)? })
     }
 
     fn remove(self) -> io::Result<()> {
-        let to_remove = match self.cleanup {
-            // The command may have removed it.
-            Cleanup::File(path) => Some(path).filter(|path| path.symlink_metadata().is_ok()).into_iter().collect(),
+        match self.cleanup {
+            Cleanup::File(path) => remove_all(&path)?,
             Cleanup::AllBut(before) => {
-                let mut now = list(&self.dir)?;
-                now.retain(|path| !before.contains(path));
-                now
+                list(&self.dir)?.iter().filter(|path| !before.contains(path)).try_for_each(|path| remove_all(path))?;
             }
-        };
-        for path in to_remove {
-            if path.symlink_metadata()?.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
         }
-        let Some(created) = self.created else { return Ok(()) };
-        // Stop at the first directory in which the command left files.
-        let parents = self.dir.ancestors().take_while(|path| path.starts_with(&created));
-        parents.map(fs::remove_dir).take_while(io::Result::is_ok).for_each(drop);
+        self.created.remove();
         Ok(())
     }
-}
-
-/// Creates a directory and its parents. Returns the topmost one that was missing.
-fn create_dirs(dir: &Path) -> io::Result<Option<PathBuf>> {
-    let missing = dir.ancestors().take_while(|path| path.symlink_metadata().is_err()).last().map(Path::to_owned);
-    fs::create_dir_all(dir)?;
-    Ok(missing)
 }
 
 fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {

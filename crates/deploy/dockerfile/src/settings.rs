@@ -49,6 +49,9 @@ impl Settings {
                 // Variables on the same line cannot refer to each other.
                 let pairs = pairs.iter().map(|(name, value)| Ok((self.expand(name)?, self.expand(value)?)));
                 let pairs = pairs.collect::<Result<Vec<_>, String>>()?;
+
+                // Of an `ARG` and an `ENV` with the same name, the later one counts during the build.
+                self.image.arguments.retain(|argument, _| pairs.iter().all(|(name, _)| name != argument));
                 self.image.env.extend(pairs);
             }
             Instruction::Arg(arguments) => {
@@ -75,7 +78,10 @@ impl Settings {
             }
             Instruction::Expose(ports) => {
                 for port in ports {
-                    self.image.ports.extend(tcp_ports(&self.expand(port)?)?);
+                    // A variable may hold several ports, or none, as in `EXPOSE $PORT` of a Dockerfile for Heroku.
+                    for word in self.expand(port)?.split_whitespace() {
+                        self.image.ports.extend(tcp_ports(word)?);
+                    }
                 }
             }
             Instruction::Volume(paths) => {
@@ -95,7 +101,7 @@ impl Settings {
 
     fn value(&self, name: &str) -> Option<String> {
         let proxy = || self.build_args.get(name).filter(|_| PREDEFINED.contains(&name));
-        self.image.env.get(name).or_else(|| self.image.arguments.get(name)).or_else(proxy).cloned()
+        self.image.arguments.get(name).or_else(|| self.image.env.get(name)).or_else(proxy).cloned()
     }
 
     /// Expands the variables in a word.

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::{BuildStage, Digests, Dockerfile, Image, Instruction, Step, SyntaxError};
 
 /// Part of every cache key. Increase it when the same steps start to produce different files.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
 /// The plan of one stage.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -147,6 +147,30 @@ mod tests {
         assert_eq!(same(TEXT, &[], "2", "1"), 2, "files of another stage");
         assert_eq!(same(TEXT, &[("V", "2")], "1", "1"), 0, "an argument");
         assert_eq!(same(&TEXT.replace("check", "verify"), &[], "1", "1"), 4, "a command");
+    }
+
+    fn image_of(text: &str, base: &Image) -> Image {
+        let file = Dockerfile::parse(text).unwrap();
+        let plan = file.plan(&BTreeMap::new()).unwrap();
+        let sources = Sources { code: &code(""), outputs: &[] };
+        file.plan_stage(&plan[0], base, &BTreeMap::new(), sources).unwrap().image
+    }
+
+    #[test]
+    fn a_dockerfile_for_heroku_exposes_a_port_that_only_jobs_know() {
+        assert!(image_of("FROM a\nEXPOSE $PORT", &Image::default()).ports().is_empty());
+        assert_eq!(image_of("FROM a\nENV PORTS=\"80 81\"\nEXPOSE $PORTS", &Image::default()).ports(), [80, 81]);
+    }
+
+    #[test]
+    fn a_developer_chooses_another_version_than_the_base_image_with_an_argument() {
+        let base = Image { env: [("YARN".to_owned(), "1".to_owned())].into(), ..Image::default() };
+
+        let image = image_of("FROM node\nARG YARN=3\nWORKDIR /$YARN", &base);
+        assert_eq!((&*image.working_dir, &*image.env["YARN"]), ("/3", "1"));
+
+        assert_eq!(image_of("FROM node\nARG YARN=3\nENV YARN=4\nWORKDIR /$YARN", &base).working_dir, "/4");
+        assert_eq!(image_of("FROM node\nARG YARN\nWORKDIR /$YARN", &base).working_dir, "/1");
     }
 
     #[test]

@@ -19,16 +19,18 @@ const DOCKERFILE: &str = r#"FROM busybox AS build
 ARG WORD=unsaid
 ENV SAID="$WORD there"
 WORKDIR /srv
-COPY pages/* ./
+COPY pages/* yarn.lock* go.su[m] ./
 RUN --mount=type=cache,target=/cache --mount=type=secret,id=KEY --mount=source=pages,target=/pages \
-    --mount=type=tmpfs,target=/scratch --mount=type=tmpfs,target=/bin \
+    --mount=type=tmpfs,target=/scratch --mount=type=tmpfs,target=/bin --mount=type=cache,target=/pages/built \
+    --mount=source=pages/index.html,target=/etc/passwd \
     echo "$(id -u) $SAID $(cat /cache/*) $(cat /run/secrets/KEY /pages/index.html)" >>index.html; \
-    echo kept >/cache/file; touch /pages/new /scratch/new; rm /etc/gone
+    [ "$(cat /etc/passwd) $WORD" = "a page hello" ] || exit; echo kept >/cache/file; touch /pages/new /scratch/new; rm /etc/gone
 USER me
-RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ]
+WORKDIR /tmp/own/work
+RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && touch here ../above && [ /triggered -nt /etc/passwd ]
 FROM scratch
 COPY --from=build --chown=7:8 /srv /tmp/who /www/
-ADD --chown=5:6 data.tgz /data/
+ADD --chown=5:6 data.tgz /data/new/
 ADD --chmod=g=r,o= URL/fetch%65d /www/
 ADD --chown=5:6 URL/code.git#v1:pages /cloned
 COPY --parents --exclude=*.tgz **/index.html data.* /kept/
@@ -120,7 +122,7 @@ impl Fixture {
     async fn open() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let code = "mkdir -p code/pages; echo a page >code/pages/index.html; echo 1 >code/pages/secret
-            mkdir data; echo 2 >data/file; tar -czf code/data.tgz -C data .; tar -C code -cf code.tar .";
+            mkdir data; echo 2 >data/file; tar -czf code/data.tgz -C data .; tar --mtime=@1 -C code -cf code.tar .";
         sh(dir.path(), code);
         builder_layer::pack(std::fs::File::create(dir.path().join("tools.tar")).unwrap()).unwrap();
         let source = std::fs::read(dir.path().join("code.tar")).unwrap();
@@ -144,7 +146,7 @@ impl Fixture {
             sh(
                 &root,
                 "mkdir bin etc; cp /bin/busybox bin; for name in sh id cat rm ls touch; do ln -s busybox bin/$name; done
-                echo me:x:1000:1001::/:/bin/sh >etc/passwd; touch etc/gone; chmod 1777 tmp",
+                echo me:x:1000:1001::/:/bin/sh >etc/passwd; touch -d @2 etc/passwd; touch etc/gone; chmod 1777 tmp",
             );
         }
         root
@@ -156,7 +158,7 @@ impl Fixture {
         let on_build = if number == 0 { vec![ON_BUILD.to_owned()] } else { Vec::new() };
         let order = Order {
             dockerfile: DOCKERFILE.replace("URL", &self.url),
-            base: Image { on_build, ..Image::default() },
+            base: Image { on_build, env: [("WORD".to_owned(), "of the base".to_owned())].into(), ..Image::default() },
             ignored: "**/secret\n".to_owned(),
             stage: stage.clone(),
             done,
@@ -184,11 +186,8 @@ async fn stages_become_an_image() {
 
     let root = fixture.root(0, &build.base);
     let output = fixture.build(0, &root, build, 0).await;
-    // Mounts leave only empty directories behind, and ignored files are not copied.
-    assert!(
-        output.contains("/:\nbin\ncache\ndev\netc\nproc\nscratch\nsrv\ntmp\ntriggered\n\n/srv:\nindex.html\n"),
-        "{output}"
-    );
+    // Mounts leave nothing behind, and ignored files are not copied.
+    assert!(output.contains("/:\nbin\ndev\netc\nproc\nsrv\ntmp\ntriggered\n\n/srv:\nindex.html\n"), "{output}");
     // The layer after the first command is only for the cache: the next build resumes from it.
     let reported =
         |fake_receiver: MutexGuard<'_, FakeReceiver>| (fake_receiver.steps.clone(), fake_receiver.layers.len());
@@ -206,8 +205,9 @@ async fn stages_become_an_image() {
     let texts = sh(&image, "tar -xf layer.tar; cat www/index.html www/who www/fetched");
     assert_eq!(texts, "a page\n0 hello there  hiddena page\nme\nfetched\n");
     let files = sh(&image, "find cloned data www kept -type f | sort | xargs stat -c '%n %u:%g %a'");
-    let expected = "cloned/index.html 5:6 644\ncloned/secret 5:6 644\ndata/file 5:6 644\nkept/pages/index.html 0:0 644\nwww/fetched 0:0 640\nwww/index.html 7:8 644\n\
+    let expected = "cloned/index.html 5:6 644\ncloned/secret 5:6 644\ndata/new/file 5:6 644\nkept/pages/index.html 0:0 644\nwww/fetched 0:0 640\nwww/index.html 7:8 644\n\
                   www/who 7:8 644\n";
     assert_eq!(files, expected);
+    assert_eq!(sh(&image, "stat -c '%n %u:%g' data kept www"), "data 5:6\nkept 0:0\nwww 7:8\n");
     assert!(fake_receiver.cache.as_ref().is_some_and(|tar| tar.windows(4).any(|bytes| bytes == b"kept")));
 }

@@ -284,7 +284,7 @@ pub(crate) async fn fetch_added(
     Ok(tar)
 }
 
-/// Writes the files of a commit. Each has the commit's time, so that equal code makes equal images.
+/// Writes the files of a commit. Each has the commit's time, so that equal code makes equal archives.
 pub(crate) async fn write(
     location: &GitLocation<'_>,
     commit: &str,
