@@ -90,6 +90,7 @@ pub(crate) struct Setup {
     pub(crate) terminal: bool,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    pub(crate) groups: Vec<rustix::process::Gid>,
     pub(crate) limits: Vec<(Resource, Rlimit)>,
 }
 
@@ -198,7 +199,7 @@ fn set_up(setup: &Setup) -> Result<(), (Step, Errno)> {
         rustix::process::setrlimit(*resource, *limit).map_err(|err| (Step::Limits, err))?;
     }
     rustix::process::umask(Mode::from_raw_mode(0o022));
-    become_user(setup.uid, setup.gid).map_err(|err| (Step::User, err))?;
+    become_user(setup.uid, setup.gid, &setup.groups).map_err(|err| (Step::User, err))?;
     reset_signals();
     Err((Step::Exec, setup.program.execute()))
 }
@@ -213,12 +214,14 @@ fn reset_signals() {
 }
 
 /// Per-thread system calls are enough, because a forked process has one thread.
-fn become_user(uid: u32, gid: u32) -> rustix::io::Result<()> {
+fn become_user(uid: u32, gid: u32, groups: &[rustix::process::Gid]) -> rustix::io::Result<()> {
     use rustix::process::{Gid, Uid, getgid, getuid};
     let uid = Uid::from_raw(uid);
     let gid = Gid::from_raw(gid);
     let same = (getuid(), getgid()) == (uid, gid);
-    let changed = rustix::thread::set_thread_groups(&[])
+    // The container's user namespace may lack one of the groups.
+    let changed = rustix::thread::set_thread_groups(groups)
+        .or_else(|_| rustix::thread::set_thread_groups(&[]))
         .and_then(|()| rustix::thread::set_thread_res_gid(gid, gid, gid))
         .and_then(|()| rustix::thread::set_thread_res_uid(uid, uid, uid));
     // A container without `CAP_SETUID` and `CAP_SETGID` can still run a job as the current user.

@@ -10,6 +10,7 @@ use rustix::fs::{Gid, Mode, OFlags, Uid};
 use rustix::process::{Resource, Rlimit};
 use rustix::pty::OpenptFlags;
 
+use super::accounts::Accounts;
 use super::command;
 use crate::sys::{self, Program, Setup, Step};
 
@@ -94,7 +95,9 @@ impl Job {
             command.stdin(stdin).stdout(stdout).stderr(stderr);
         }
         let limits = limits(&config.rlimits)?;
-        let setup = Setup { program, terminal: config.tty, uid: config.uid, gid: config.gid, limits };
+        let groups =
+            Accounts::read().further_groups_of(config.uid, config.gid).into_iter().map(Gid::from_raw).collect();
+        let setup = Setup { program, terminal: config.tty, uid: config.uid, gid: config.gid, groups, limits };
         match sys::spawn(command, setup) {
             Ok(pid) => Ok(Self { pid }),
             Err((step, err)) => Err(explain(config, name, &executable, step, &err)),

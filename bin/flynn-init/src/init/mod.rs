@@ -9,6 +9,7 @@
 //! One thread, one `poll`; signals arrive on a descriptor. Actions that must wait for the services to be deregistered
 //! are queued, so that a kill always takes effect immediately.
 
+mod accounts;
 mod command;
 pub(crate) mod exec;
 pub(crate) mod health_command;

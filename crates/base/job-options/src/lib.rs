@@ -40,7 +40,7 @@ const STOP_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobOptions {
-    /// The job gets no `PORT`, has its user's `HOME`, and finds its own address under its host name.
+    /// The job gets no `PORT`, and finds its own address under its host name.
     pub like_docker: bool,
     /// The commands of Compose files often hold passwords, and viewers can read the arguments of a process type.
     pub args: Vec<String>,

@@ -113,7 +113,7 @@ pub struct AppSpec {
     pub run_once: bool,
     /// The seconds within which new jobs must be healthy.
     pub start_timeout: Option<u16>,
-    /// Runs the image as Docker does: without `PORT`, with its user's `HOME`, and with its own health check and stop signal.
+    /// Runs the image as Docker does: without `PORT`, and with its own health check and stop signal.
     pub like_docker: bool,
     /// `user` or `user:group`, as names or numbers.
     pub user: String,

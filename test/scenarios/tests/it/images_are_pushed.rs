@@ -10,7 +10,8 @@ pub(crate) const IMAGE: &str = r#"
 mkdir -p one/bin one/etc one/old one/www two/old two/www
 cp /bin/busybox one/bin/busybox
 for name in sh id pwd ls httpd; do ln -s busybox one/bin/$name; done
-echo me:x:1000:1001::/:/bin/sh >one/etc/passwd
+echo me:x:1000:1001::/home/me:/bin/sh >one/etc/passwd
+echo web:x:33:me >one/etc/group
 touch one/old/file one/gone
 echo first >one/www/index.html
 touch two/.wh.gone two/old/.wh..wh..opq
@@ -45,8 +46,9 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, user: &User<'_>) {
     assert_eq!(flynn(&["-a", "image", "scale", "app=1"]).status, 0);
     platform.wait_for_response("image", "second", CHANGE_TIMEOUT).unwrap();
 
-    let inspect = ["-a", "image", "run", "sh", "-c", "id -u; id -g; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
-    let expected = "1000\n1001\n/www\nls: /gone: No such file or directory\n/old:\na\tb blue\n";
+    let inspect =
+        ["-a", "image", "run", "sh", "-c", "id -u; id -G; echo $HOME; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
+    let expected = "1000\n1001 33\n/home/me\n/www\nls: /gone: No such file or directory\n/old:\na\tb blue\n";
     assert_eq!(flynn(&inspect), CommandOutput { status: 0, stdout: expected.into(), stderr: String::new() });
 
     // Another app has the same layers, and keeps them.

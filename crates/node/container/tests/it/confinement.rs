@@ -145,12 +145,12 @@ async fn a_container_without_capabilities_runs() {
 }
 
 #[tokio::test]
-async fn the_environment_is_exactly_what_was_given() {
+async fn the_environment_is_what_was_given_and_the_users_home() {
     let sandbox = Sandbox::new();
     let mut spec = sandbox.spec(crate::support::busybox_root(sandbox.path()), &["env"]);
     spec.init.env = [("PATH", "/bin"), ("A", "1"), ("EMPTY", "")].map(|(k, v)| (k.into(), v.into())).into();
     let job = sandbox.run(spec).await;
-    assert_eq!(lines(&job.wait_for_exit().await.stdout), ["A=1", "EMPTY=", "PATH=/bin"]);
+    assert_eq!(lines(&job.wait_for_exit().await.stdout), ["A=1", "EMPTY=", "HOME=/", "PATH=/bin"]);
 }
 
 #[tokio::test]

@@ -210,7 +210,6 @@ impl Runner {
 
         let hostname = if options.hostname.is_empty() { id.hostname() } else { &options.hostname };
         if options.like_docker {
-            // Next.js, for one, listens at the address in this variable.
             env.insert("HOSTNAME".to_owned(), config.env.get("HOSTNAME").map_or(hostname, String::as_str).to_owned());
         }
 

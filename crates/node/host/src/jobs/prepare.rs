@@ -9,6 +9,7 @@ use flynn_job_options::JobOptions;
 use flynn_types::engine::InstanceName;
 use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
+use flynn_types::project::NAMED_VOLUMES;
 use flynn_types::resource::ResourceType;
 
 /// First port of jobs that leave the choice to the host.
@@ -103,7 +104,7 @@ pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostEnvir
     let mut env: BTreeMap<String, String> = [
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
         ("TERM", "xterm"),
-        ("HOME", "/"),
+        ("HOSTNAME", id.hostname()),
         // Without it, Ruby, Java and others read files as ASCII.
         ("LANG", "C.UTF-8"),
         ("EXTERNAL_IP", &host.external_ip),
@@ -114,8 +115,16 @@ pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostEnvir
     if !host.discoverd_url.is_empty() {
         env.insert("DISCOVERD".into(), host.discoverd_url.clone());
     }
+
+    // flynn-init finds the user's home in the image. Earlier releases used `/`, so a volume such as `/.config` may hold its files.
+    let options = JobOptions::of(&config.env).unwrap_or_default();
+    let mut mounted = config.volumes.iter().map(|volume| &volume.target).chain(options.volumes.keys());
+    if !options.like_docker && mounted.any(|path| path.starts_with("/.") && !path.starts_with(NAMED_VOLUMES)) {
+        env.insert("HOME".into(), "/".into());
+    }
+
+    // The job's own `HOSTNAME` wins too, because Next.js listens at the address in that variable.
     env.extend(config.env.iter().map(|(key, value)| (key.clone(), value.clone())));
-    env.insert("HOSTNAME".into(), id.hostname().to_owned());
     env.insert("container".into(), String::new());
     use_local_poolers(&mut env, &host.pooled_instances);
     env
@@ -234,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_jobs_environment_wins_over_the_hosts_but_not_over_its_name() {
+    fn the_jobs_environment_wins_over_the_hosts() {
         let mut config = ContainerConfig::default();
         for key in ["PATH", "DISCOVERD", "HOSTNAME"] {
             config.env.insert(key.into(), "mine".into());
@@ -249,16 +258,27 @@ mod tests {
         for (key, value) in [
             ("PATH", "mine"),
             ("DISCOVERD", "mine"),
-            ("HOSTNAME", "abc"),
+            ("HOSTNAME", "mine"),
             ("EXTERNAL_IP", "10.0.0.1"),
             ("LISTEN_IP", ""),
             ("container", ""),
             ("TERM", "xterm"),
-            ("HOME", "/"),
             ("LANG", "C.UTF-8"),
         ] {
             assert_eq!(env[key], value, "{key}");
         }
+    }
+
+    #[test]
+    fn an_app_with_a_volume_in_its_former_home_keeps_that_home() {
+        let home_with = |target: &str| {
+            let volume = flynn_types::host::VolumeBinding { target: target.to_owned(), ..Default::default() };
+            let config = ContainerConfig { volumes: vec![volume], ..ContainerConfig::default() };
+            environment(&"host1-abc".parse().unwrap(), &config, &HostEnvironment::default()).remove("HOME")
+        };
+
+        assert_eq!(home_with("/.config").as_deref(), Some("/"));
+        assert_eq!([home_with("/data"), home_with(&format!("{NAMED_VOLUMES}data"))], [None, None]);
     }
 
     #[test]
