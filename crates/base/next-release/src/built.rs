@@ -90,11 +90,17 @@ pub fn next(
     artifact_ids: Vec<String>,
 ) -> Release {
     let old_processes = previous.map(|release| release.processes.clone()).unwrap_or_default();
-    let mut processes: BTreeMap<String, ProcessType> = BTreeMap::new();
+    // A Dockerfile declares no process types, so the app's other types and commands are the user's own.
+    let was_dockerfile = previous.and_then(|release| release.meta.get(STACK)).is_some_and(|stack| stack == CONTAINER);
+    let keeps_commands = was_dockerfile && build.kind == BuildKind::Container;
+
+    let mut processes = if keeps_commands { old_processes.clone() } else { BTreeMap::new() };
     for (kind, command) in &build.process_types {
         let mut process = old_processes.get(kind).cloned().unwrap_or_default();
         process.resources.0.entry(ResourceType::TempDisk).or_default().limit.get_or_insert(APP_TEMP_DISK);
-        process.args = args(build.kind, kind, command);
+        if !(keeps_commands && command.is_empty()) {
+            process.args = args(build.kind, kind, command);
+        }
         if is_web(kind) && process.service.is_empty() {
             process.service = format!("{}-{}", app.service_prefix(), kind.to_ascii_lowercase().replace('_', "-"));
             process.ports = vec![port(build.ports.first().copied().unwrap_or(WEB_PORT), &process.service)];
@@ -244,6 +250,22 @@ mod tests {
             release.meta,
             map(&[("git.commit", "c"), ("heroku.variables", "true"), ("slugrunner.stack", "container")])
         );
+    }
+
+    #[test]
+    fn a_worker_that_was_added_to_a_dockerfile_app_survives_a_push() {
+        let built = BuildResult { kind: BuildKind::Container, ..build(&["web"]) };
+        let push = |previous: &Release| next(&app(), Some(previous), &Changes::default(), "", &built, vec![]);
+
+        let of_buildpacks = next(&app(), None, &Changes::default(), "heroku-24", &build(&["web", "worker"]), vec![]);
+        let mut first = push(&of_buildpacks);
+        assert_eq!(first.processes.keys().collect::<Vec<_>>(), ["web"]);
+        assert!(first.processes["web"].args.is_empty(), "the image lacks the program that starts a slug");
+
+        for kind in ["web", "worker"] {
+            first.processes.entry(kind.to_owned()).or_default().args = vec!["/shop".to_owned(), kind.to_owned()];
+        }
+        assert_eq!(push(&first).processes, first.processes);
     }
 
     #[test]

@@ -264,8 +264,15 @@ async fn build(
         extracted.flatten().map_err(ScanError::Read)?;
     }
     let env = next_release::env(context.previous, &request.changes);
+    let has_procfile = scan.has_procfile;
     let dockerfile = choose_builder::dockerfile(scan, context.previous, &env)?;
     if dockerfile.is_some() {
+        if has_procfile {
+            context.out.print_line(
+                " !     A build with a Dockerfile ignores the Procfile, also its `release` line.\n \
+                 !     Add further process types with `flynn release update`.",
+            );
+        }
         request.complete_source().await?;
     }
 

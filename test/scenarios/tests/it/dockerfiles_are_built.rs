@@ -51,7 +51,11 @@ until git push flynn main >../push 2>&1; do grep 'Another push' ../push || break
 cat ../push
 echo ====
 echo another page >pages/index.html
-git commit -qam pages
+echo 'release: echo of the Procfile' >Procfile
+git add -A
+git commit -qm pages
+echo '{"env": {"HOSTNAME": "0.0.0.0"}, "processes": {"release": {"args": ["sh", "-c", "echo migrated at $HOSTNAME"]}}}' >../types
+flynn release update ../types
 git push flynn main
 echo ====
 mkdir -p ~/.docker
@@ -100,6 +104,7 @@ pub(crate) fn a_dockerfile_is_built(platform: &Platform, user: &User<'_>) {
     let steps = ["done by an earlier build", "-----> COPY --from=build", "files are new or changed", "deployed"];
     assert_contains(first, &steps);
     assert_contains(second, &["were done by an earlier build", "-----> COPY pages", "Application deployed"]);
+    assert_contains(second, &["ignores the Procfile", "migrated at 0.0.0.0"]);
     assert!(!second.contains("installing") && !output.contains("hidden") && !output.contains("tr0ub4dor"), "{output}");
     assert_contains(pulled, &["fetching image", "Docker image deployed"]);
     platform.wait_for_response("shop", "another page built once by 0, blue hidden", CHANGE_TIMEOUT).unwrap();

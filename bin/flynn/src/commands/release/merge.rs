@@ -8,10 +8,16 @@ use crate::failure::Failure;
 /// Fields of a process type that are merged key by key. All others are replaced.
 const MERGED_BY_KEY: [&str; 2] = ["env", "resources"];
 
-/// Returns the release with the changes applied. With `clean`, only its image is retained.
-pub(super) fn merged(base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
+/// Returns the release with the changes applied, where `null` removes a process type. With `clean`, only its image is retained.
+pub(super) fn merged(mut base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
     let invalid = |reason: String| Failure::new(format!("the file is not a valid release: {reason}"));
     let Value::Object(changes) = changes else { return Err(invalid("it must be an object".into())) };
+    let mut changes = changes.clone();
+    if let Some(Value::Object(processes)) = changes.get_mut("processes") {
+        base.processes.retain(|kind, _| processes.get(kind) != Some(&Value::Null));
+        processes.retain(|_, process| !process.is_null());
+    }
+
     // Parse the file alone first, so that its errors are not attributed to the release.
     let alone: Release =
         serde_json::from_value(Value::Object(changes.clone())).map_err(|err| invalid(err.to_string()))?;
@@ -79,6 +85,12 @@ mod tests {
             }
         });
         assert_eq!(serde_json::to_value(merged).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_developer_removes_a_process_type() {
+        let merged = merged(base(), &json!({"processes": {"worker": null, "unknown": null}}), false).unwrap();
+        assert_eq!(merged.processes.keys().collect::<Vec<_>>(), ["web"]);
     }
 
     #[test]

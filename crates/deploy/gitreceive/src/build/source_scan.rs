@@ -10,8 +10,9 @@ use crate::build::source_tar::{SourceTar, normalize};
 
 pub(crate) const DOCKERFILE: &str = "Dockerfile";
 const DOCKERIGNORE: &str = ".dockerignore";
+const PROCFILE: &str = "Procfile";
 /// These files select buildpacks.
-const BUILDPACK_FILES: [&str; 2] = ["Procfile", ".buildpacks"];
+const BUILDPACK_FILES: [&str; 2] = [PROCFILE, ".buildpacks"];
 /// The prefix and maximum size of Git LFS pointers (<https://github.com/git-lfs/git-lfs/blob/main/docs/spec.md>).
 const LFS_POINTER: &[u8] = b"version https://git-lfs.github.com/spec/v1\n";
 const MAX_LFS_POINTER_SIZE: u64 = 1023;
@@ -26,6 +27,7 @@ pub(crate) struct SourceScan {
     /// Whether the app's settings name the Dockerfile.
     pub(crate) is_dockerfile_named: bool,
     pub(crate) for_buildpacks: bool,
+    pub(crate) has_procfile: bool,
     pub(crate) app_json: Option<Result<String, String>>,
     pub(crate) warnings: Vec<String>,
 }
@@ -75,6 +77,7 @@ impl SourceScan {
             dockerfile: dockerfile.map(|path| DockerSource::read(tar, &path, folder)),
             is_dockerfile_named: settings.dockerfile.is_some(),
             for_buildpacks: BUILDPACK_FILES.iter().any(|name| tar.contains(&folder.join(name))),
+            has_procfile: tar.contains(&folder.join(PROCFILE)),
             app_json: Some(folder.join("app.json")).filter(|path| tar.contains(path)).map(|path| tar.text(&path)),
             warnings,
         })
