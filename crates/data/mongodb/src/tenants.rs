@@ -198,7 +198,9 @@ impl Tenants for Accounts {
     /// `flynn mongodb restore` runs the same script of the image.
     async fn load_command(&self, tenant: &Tenant, password: &Secret) -> Result<Command, ApiError> {
         find(&mut self.connect_for(tenant).await?, tenant).await?;
-        let command = User::TOOLS.command("restore-flynn-mongodb");
+        // A stored dump would take its space from the server's own disk.
+        let mut command = User::TOOLS.command("restore-flynn-mongodb");
+        command.arg("--stream");
         Ok(with_login(command, &self.server.settings, &tenant.user, password, &tenant.database))
     }
 }

@@ -154,15 +154,46 @@ async fn the_client_restores_archives_and_tar_files() {
     let options = format!("{} --db shop", login("ann"));
     let dumps = format!(
         "/bin/dump-flynn-mongodb {options} >archive; gzip -k archive
-        mongodump {options}; mv dump/shop dump/former; tar -C dump -cf dump.tar .; tar -cf empty.tar -T /dev/null"
+        mongodump {options}; mv dump/shop dump/former; tar -C dump -cf dump.tar .; tar -cf empty.tar -T /dev/null
+        mongodump {options} --gzip --out packed; touch packed/shop/._numbers.bson; tar -cf packed.tar packed
+        mkdir backup; cp archive.gz backup/export; tar -czf dokku.tgz backup"
     );
     cluster.shell(&dumps).await.unwrap();
 
-    for file in ["archive", "archive.gz", "dump.tar"] {
+    for file in ["archive", "archive.gz", "dump.tar", "packed.tar", "dokku.tgz"] {
         assert!(app.write(2, true).await);
         cluster.shell(&format!("cat {file} | /bin/restore-flynn-mongodb {options}")).await.unwrap();
         assert_eq!(app.read().await, Some([1].into()), "{file}");
         assert_eq!(app.0.query("shop", doc! { "find": "weather" }).await.unwrap().len(), 1, "{file}");
     }
     cluster.shell(&format!("/bin/restore-flynn-mongodb {options} <empty.tar")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_file_that_the_client_cannot_restore_changes_nothing() {
+    let cluster = Cluster::of_one(&[]).await;
+    let mut app = App::of(&cluster, 1).await;
+    assert!(app.write(1, true).await);
+    app.run(doc! { "create": "other" }).await.unwrap();
+    let options = format!("{} --db shop", login("ann"));
+    // The first name in an archive is in its table of contents.
+    let dumps = format!(
+        "/bin/dump-flynn-mongodb {options} >archive; head -c -30 archive >cut; gzip <archive >archive.gz
+        head -c -30 archive.gz >cut.gz; perl -0777 -pe 's/shop/blog/' archive >several"
+    );
+    cluster.shell(&dumps).await.unwrap();
+    assert!(app.write(2, true).await);
+
+    let restore = async |file: &str| cluster.shell(&format!("/bin/restore-flynn-mongodb {options} <{file}")).await;
+    for (file, cause) in [("cut", "is cut off"), ("cut.gz", "unexpected end of file"), ("several", "2 databases")] {
+        let refusal = restore(file).await.expect_err(file);
+        assert!(refusal.contains("nothing was restored") && refusal.contains(cause), "{refusal}");
+        assert_eq!(app.read().await, Some([1, 2].into()), "{file}");
+    }
+
+    cluster.tenants("PUT", "ann/shop/limits", r#"--json '{"size_bytes":2000000}'"#).await.unwrap();
+    wait_until("writes are refused", async || app.insert_megabyte().await.err()).await;
+    let refusal = restore("archive").await.unwrap_err();
+    assert_eq!(app.read().await, Some([1, 2].into()), "{refusal}");
+    assert!(refusal.contains("above its size limit"), "{refusal}");
 }
