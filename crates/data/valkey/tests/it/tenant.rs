@@ -42,6 +42,35 @@ async fn a_restored_dump_reaches_the_disk_of_the_sync() {
 }
 
 #[tokio::test]
+async fn a_stream_is_restored_while_the_app_keeps_adding_to_it() {
+    let cluster = Cluster::of_one(&[]).await;
+    let mut app = App::of(&cluster, 1).await;
+    let fill = "for id = 1, 5000 do redis.call('XADD', 'events', id, 'f', 'v') end return 1";
+    app.0.call(&["EVAL", fill, "0"]).await.unwrap();
+    for command in ["XGROUP CREATE events workers 0", "EXPIREAT events 4000000000", "XADD other 1-1 f v"] {
+        app.call(command).await.unwrap();
+    }
+    tool(&cluster, "/bin/dump-flynn-redis", ">dump").await.unwrap();
+
+    let mut writer = App::of(&cluster, 1).await;
+    let keep_adding = async { while writer.call("XADD events * f v").await.is_ok() {} };
+    tokio::select! {
+        restored = tool(&cluster, "/bin/restore-flynn-redis", "<dump") => assert_eq!(restored.unwrap(), ""),
+        () = keep_adding => panic!("the app cannot write"),
+    }
+
+    for (command, expected) in [
+        ("XRANGE events 5000 5000", "5000-0\nf\nv"),
+        ("XREADGROUP GROUP workers one COUNT 1 STREAMS events >", "events\n1-0\nf\nv"),
+        ("EXPIRETIME events", "4000000000"),
+        ("XLEN other", "1"),
+        ("DBSIZE", "2"),
+    ] {
+        assert_eq!(app.call(command).await.unwrap(), expected, "{command}");
+    }
+}
+
+#[tokio::test]
 async fn a_packed_dump_is_restored() {
     let cluster = Cluster::of_one(&[]).await;
     let mut app = App::of(&cluster, 1).await;
