@@ -33,16 +33,23 @@ macro_rules! with_predecessor {
 
 /// Returns the apps with a job that was restarted this often in a row, and has not yet run for long.
 pub async fn crashing(sql: &mut PgConnection, min_restarts: i32) -> Result<Vec<Problem>> {
-    // An app that crashes every few minutes has not recovered each time that it runs for one.
+    // An app that crashes every few minutes has not recovered each time that it runs for one. Nor has one that has fallen
+    // asleep between two crashes, so the last job of a sleeping type counts too.
     let rows = sqlx::query(with_predecessor!(
         "SELECT DISTINCT ON (a.app_id) a.*, a.app_id::text AS subject, a.name || ' is crashing' AS title, p.cause AS detail",
         "WHERE j.release_id = a.release_id AND a.deleted_at IS NULL AND j.restarts >= $1
-           AND j.state IN ('pending', 'blocked', 'starting', 'up')
+           AND j.job_id IN (
+             SELECT job_id FROM job_cache WHERE state IN ('pending', 'blocked', 'starting', 'up')
+             UNION ALL SELECT last.job_id FROM apps sleeper JOIN formations f USING (app_id, release_id),
+               jsonb_each_text(nullif(f.processes, 'null')) AS counts (kind, desired),
+               LATERAL (SELECT * FROM job_cache WHERE app_id = sleeper.app_id AND process_type = kind
+                        ORDER BY state IN ('pending', 'blocked', 'starting', 'up') DESC, updated_at DESC LIMIT 1) last
+             WHERE sleeper.meta ? $2 AND desired <> '0' AND last.restarts > 1 AND last.updated_at - last.created_at < '1 minute')
            AND (j.state <> 'up' OR now() - j.updated_at < greatest('1 minute',
                 CASE WHEN j.restarts > 1 THEN least(2 * p.lifetime, '10 minutes') END))
          ORDER BY a.app_id, j.created_at DESC"
     ));
-    problems(&rows.bind(min_restarts).fetch_all(sql).await?, Topic::AppCrashing)
+    problems(&rows.bind(min_restarts).bind(SLEEP_AFTER).fetch_all(sql).await?, Topic::AppCrashing)
 }
 
 /// Returns the apps whose last build or deployment has failed.

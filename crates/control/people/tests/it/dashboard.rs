@@ -69,6 +69,43 @@ async fn a_viewer_reads_why_an_app_is_crashing() {
 }
 
 #[tokio::test]
+async fn an_app_that_falls_asleep_between_two_crashes_has_not_recovered() {
+    let company = Company::new().await;
+    let controller = &company.controller;
+    let scale = async |count: i64| {
+        let path = format!("/apps/shop/formations/{}", company.release.id);
+        controller.put(&path, &json!({ "processes": { "web": count } })).await.json::<Value>();
+    };
+    let record_job = async |state: &str, restarts: i32| {
+        let job = json!({
+            "uuid": uuid::Uuid::new_v4(), "app": company.shop.id, "release": company.release.id, "type": "web",
+            "state": state, "restarts": restarts, "meta": { "flynn-job-number": "1" },
+        });
+        controller.put("/apps/shop/jobs/any", &job).await.json::<Value>();
+    };
+    let is_crashing =
+        async || controller.get("/apps/shop/summary").await.json::<AppSummary>().health == AppHealth::Crashing;
+
+    controller.post("/apps/shop", &json!({ "meta": { "sleep.after": "15m" } })).await.json::<Value>();
+    scale(1).await;
+    for restarts in 0..3 {
+        record_job("down", restarts).await;
+    }
+    assert!(is_crashing().await);
+
+    scale(0).await;
+    assert!(!is_crashing().await);
+
+    scale(1).await;
+    record_job("down", 0).await;
+    assert!(!is_crashing().await, "a visitor has woken the app, and its job has not crashed");
+
+    record_job("up", 0).await;
+    record_job("down", 2).await;
+    assert!(!is_crashing().await, "only the job that kept crashing was scaled away");
+}
+
+#[tokio::test]
 async fn an_app_is_linked_under_the_clusters_present_domain_although_another_route_is_older() {
     let controller = Company::new().await.controller;
     for route in controller.get("/apps/shop/routes").await.json::<Vec<Value>>() {
