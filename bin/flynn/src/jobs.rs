@@ -47,6 +47,11 @@ pub(crate) fn label(job: &Job) -> String {
     job.name().unwrap_or_else(|| job.id.clone())
 }
 
+/// Whether a job has ended according to `jobs`, a later list of its app's jobs.
+pub(crate) fn has_stopped(old: &Job, jobs: &[Job]) -> bool {
+    jobs.iter().all(|job| job.uuid != old.uuid || job.state.is_some_and(JobState::is_terminal))
+}
+
 /// Waits until `old` has stopped and its process type has a new job that is up. With `ask`, it has the scheduler do that.
 pub(crate) async fn wait_until_replaced(
     controller: &Client,
@@ -68,7 +73,7 @@ pub(crate) async fn wait_until_replaced(
             }
             jobs => jobs?,
         };
-        let has_stopped = jobs.iter().all(|job| job.uuid != old.uuid || job.state.is_some_and(JobState::is_terminal));
+        let has_stopped = has_stopped(old, &jobs);
         let is_new = |job: &&Job| job.kind == old.kind && before.iter().all(|known| known.uuid != job.uuid);
         let new: Vec<_> = jobs.iter().filter(is_new).collect();
         if has_stopped && new.iter().any(|job| job.state == Some(JobState::Up)) {

@@ -36,10 +36,17 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
                 "{name} is a one-off job, which nothing starts again: `flynn kill {name}` stops it"
             )));
         }
+
+        // The autoscaler or the app's sleep may have stopped the job while earlier ones were replaced.
+        let before = controller.jobs(app).await?;
+        if jobs::has_stopped(&job, &before) {
+            output::message(&format!("{name} has stopped in the meantime."));
+            continue;
+        }
+
         if !job.volume_ids.is_empty() {
             output::message(&format!("Expect a short pause: {name} stops before it starts again on its volume."));
         }
-        let before = controller.jobs(app).await?;
         jobs::wait_until_replaced(&controller, app, &job, &before, true).await?;
         output::message(&format!("Restarted {name}."));
     }

@@ -290,11 +290,16 @@ async fn show_all(controller: &Client, app: &str, as_json: bool) -> Result<(), F
 }
 
 fn print_changes(request: &ScaleRequest) -> Result<(), Failure> {
-    let old = |kind: &String| request.old_processes.get(kind).copied().unwrap_or_default();
-    let new = request.new_processes.iter().flatten();
-    let changed = new.filter(|(kind, count)| old(kind) != **count);
-    let changed: Vec<_> = changed.map(|(kind, count)| format!("{kind}: {}=>{count}", old(kind))).collect();
-    output::print(&format!("scaling {}\n\n", changed.join(", ")))
+    let changed = changed_counts(request).map(|(kind, count)| format!("{kind}: {}=>{count}", old_count(request, kind)));
+    output::print(&format!("scaling {}\n\n", changed.collect::<Vec<_>>().join(", ")))
+}
+
+fn changed_counts(request: &ScaleRequest) -> impl Iterator<Item = (&String, &i64)> {
+    request.new_processes.iter().flatten().filter(|(kind, count)| old_count(request, kind) != **count)
+}
+
+fn old_count(request: &ScaleRequest, kind: &str) -> i64 {
+    request.old_processes.get(kind).copied().unwrap_or_default()
 }
 
 /// Prints job events until the scale request is complete.
@@ -351,11 +356,29 @@ async fn wait_until_complete(
         };
         match reported.request.state {
             ScaleRequestState::Complete => return Ok(()),
-            ScaleRequestState::Cancelled => return Err(Failure::new("scale request cancelled")),
+            ScaleRequestState::Cancelled if is_only_autoscaled(controller, request).await? => {
+                output::message("The autoscaler has taken over from here.");
+                return Ok(());
+            }
+            ScaleRequestState::Cancelled => {
+                let hint = "a later change has replaced it: `flynn scale` shows the present counts";
+                return Err(Failure::new("scale request cancelled").hint(hint));
+            }
             ScaleRequestState::Pending if reported.error.is_empty() => {}
             ScaleRequestState::Pending => return Err(Failure::new(reported.error).hint(STILL_TRYING_HINT)),
         }
     }
+}
+
+/// Whether the request only gave autoscaled process types a new starting point, and nobody has stopped them since.
+async fn is_only_autoscaled(controller: &Client, request: &ScaleRequest) -> Result<bool, Failure> {
+    let rules = controller.scaling(&request.app_id).await?.unwrap_or_default().settings.autoscale;
+    let present = controller.counts(&request.app_id, &request.release_id).await?.unwrap_or_default().processes;
+    let is_autoscaled =
+        |(kind, count): (&String, &i64)| *count > 0 && rules.contains_key(kind) && present.get(kind) > Some(&0);
+
+    let mut changed = changed_counts(request).peekable();
+    Ok(changed.peek().is_some() && changed.all(is_autoscaled))
 }
 
 fn line(job: &Job) -> String {

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod changes;
+mod counts;
 mod export;
 mod goal;
 mod preview;
@@ -25,6 +26,7 @@ mod state;
 mod target;
 
 pub use changes::{Changes, Work, compare};
+pub use counts::expected_counts;
 pub use export::export;
 pub use goal::{Goal, VolumeGroup};
 pub use preview::{PreviewRules, variables_for_mask};

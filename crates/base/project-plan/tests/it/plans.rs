@@ -1,6 +1,7 @@
 //! Plans for a project that runs.
 
-use flynn_project_plan::{Address, LiveDatabase};
+use flynn_project_plan::{Address, LiveDatabase, expected_counts};
+use flynn_types::controller::{App, Processes};
 
 use crate::project::{Project, lines};
 
@@ -271,4 +272,14 @@ fn a_file_sets_sleep_and_autoscaling_without_a_restart_and_leaves_the_count_to_t
         project.write("flynn.toml", format!("{elastic}{line}"));
         project.assert_refused(reason);
     }
+}
+
+#[test]
+fn an_apply_that_lowers_the_most_jobs_of_a_type_waits_only_for_those_that_stay() {
+    let counts = |web, worker| Processes::from([("web".to_owned(), web), ("worker".to_owned(), worker)]);
+    let rule = ("autoscale.web".to_owned(), "min=1 max=4 requests=20".to_owned());
+    let app = App { meta: [rule].into(), ..App::default() };
+
+    assert_eq!(expected_counts(&counts(8, 2), &counts(4, 1), &app), counts(4, 2));
+    assert_eq!(expected_counts(&counts(2, 2), &counts(4, 2), &app), counts(2, 2));
 }

@@ -12,7 +12,7 @@ use flynn_types::team::TeamLimit;
 use super::step::{POLL_INTERVAL, Step, failure};
 use crate::live;
 
-fn total(counts: &Processes) -> i64 {
+pub(super) fn total(counts: &Processes) -> i64 {
     counts.values().sum()
 }
 
@@ -63,7 +63,7 @@ impl Step<'_> {
         self.scale(&self.caller, service, &notes.counts).await?;
         if notes.counts.iter().any(|(kind, count)| *count > notes.before.counts.get(kind).copied().unwrap_or_default())
         {
-            self.wait_until_healthy(service, total(&notes.counts)).await?;
+            self.wait_until_healthy(service).await?;
         }
         self.notes_of(service).is_ready = true;
         self.save().await

@@ -5,17 +5,20 @@ use std::time::Duration;
 
 use flynn_backup::uptime::Uptime;
 use flynn_core::jobs::last_lines;
+use flynn_project_plan::expected_counts;
 use flynn_store::{self as store, HasUuid as _, Result};
 use flynn_types::controller::{Job, JobState};
 use tokio::time::Instant;
 
+use super::rollout::total;
 use super::step::{POLL_INTERVAL, Step, failure};
+use crate::live;
 
 /// The scheduler restarts a job five times at once, and then every ten seconds.
 const MAX_RESTARTS: i32 = 7;
 
 impl Step<'_> {
-    pub(super) async fn wait_until_healthy(&self, service: &str, count: i64) -> Result<()> {
+    pub(super) async fn wait_until_healthy(&self, service: &str) -> Result<()> {
         let app = self.app(service).await?;
         let timeout = Duration::from_secs(app.deploy_timeout.unsigned_abs().into());
         let (mut uptime, started_at) = (Uptime::new(app.min_uptime()), Instant::now());
@@ -24,10 +27,11 @@ impl Step<'_> {
         loop {
             // An app falls asleep only after its jobs have been up.
             let asleep = store::health::sleeping_types(&mut *self.api.sql().await?, &[app.uuid()?]).await?;
-            let counts = &self.notes.apps[service].counts;
+            let present = live::counts(&mut *self.api.sql().await?, &app).await?;
+            let counts = expected_counts(&self.notes.apps[service].counts, &present, &app);
             let resting: i64 = asleep.values().flatten().filter_map(|kind| counts.get(kind)).sum();
             let resting = if started_at.elapsed() > app.min_uptime() + POLL_INTERVAL { resting } else { 0 };
-            let count = usize::try_from(count - resting).unwrap_or_default();
+            let count = usize::try_from(total(&counts) - resting).unwrap_or_default();
 
             let mut jobs = store::job::of_app(&mut *self.api.sql().await?, app.uuid()?).await?;
             jobs.retain(|job| {
