@@ -63,6 +63,7 @@ fn load(reader: &mut Reader<'_>, files: &[String]) -> Result<Context> {
     if let Some(path) = reader.find(".env") {
         let text = reader.text(&path, &Position::start_of(&path))?;
         reader.defaults = dotenv::parse(reader, &path, &text)?;
+        note_settings_of_docker(reader, &path, files);
     }
     reader.defaults.insert("COMPOSE_PROJECT_NAME".to_owned(), reader.input.project.to_owned());
     reader.defaults.entry("PWD".to_owned()).or_insert_with(|| ".".to_owned());
@@ -92,6 +93,20 @@ fn load(reader: &mut Reader<'_>, files: &[String]) -> Result<Context> {
         }
     }
     Ok(Context { document: merged, addresses, completing })
+}
+
+/// With these variables, Docker would read other files, or change another project.
+fn note_settings_of_docker(reader: &mut Reader<'_>, dotenv: &str, files: &[String]) {
+    let at = Position::start_of(dotenv);
+    let project = reader.input.project;
+    if reader.defaults.get("COMPOSE_PROJECT_NAME").is_some_and(|name| name != project) {
+        let text =
+            format!("COMPOSE_PROJECT_NAME has no effect: this is the project {project}, unless you use --project");
+        reader.note(&at, text);
+    }
+    if reader.defaults.contains_key("COMPOSE_FILE") && reader.input.files.is_empty() {
+        reader.note(&at, format!("COMPOSE_FILE has no effect: Flynn reads {}, unless you use -f", files.join(" and ")));
+    }
 }
 
 fn is_enabled(reader: &mut Reader<'_>, name: &str, service: &Node) -> bool {

@@ -52,9 +52,12 @@ pub fn read_for_preview(input: &Input<'_>, withheld: &BTreeSet<String>) -> Readi
 }
 
 fn read_with(mut reader: Reader<'_>) -> Reading {
-    let result = reader.choose_files().and_then(|files| match &files[..] {
-        [file] if file.ends_with(".toml") => native::read(&mut reader, file),
-        _ => compose::read(&mut reader, &files),
+    let result = reader.choose_files().and_then(|files| {
+        reader.out.files.extend(files.iter().cloned());
+        match &files[..] {
+            [file] if file.ends_with(".toml") => native::read(&mut reader, file),
+            _ => compose::read(&mut reader, &files),
+        }
     });
     reader.refuse_if_failed(result);
 

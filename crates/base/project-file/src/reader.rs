@@ -53,6 +53,8 @@ pub struct Reading {
     pub used_defaults: BTreeMap<String, String>,
     /// The variables that the files refer to, and that have no value.
     pub unset: BTreeSet<String>,
+    /// The files that another folder or another command might lack: those that describe the project, and optional `env_file`s.
+    pub files: BTreeSet<String>,
     /// Where each app is described, without a text.
     pub positions: BTreeMap<String, Notice>,
     pub needs: Needs,
@@ -99,6 +101,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) folder: String,
     /// The variables of `.env` or of a template.
     pub(crate) defaults: BTreeMap<String, String>,
+    /// The mounted folders that have become volumes.
+    pub(crate) data_folders: BTreeSet<String>,
     pub(crate) out: Reading,
     pub(crate) is_preview: bool,
     /// Random values for the secrets that a preview does not get from its parent.
@@ -116,6 +120,7 @@ impl<'a> Reader<'a> {
             tree: input.tree.clone(),
             folder,
             defaults: BTreeMap::new(),
+            data_folders: BTreeSet::new(),
             out: Reading::default(),
             is_preview: false,
             substitutes: BTreeMap::new(),

@@ -22,6 +22,8 @@ pub struct Goal {
     pub approved: BTreeSet<String>,
     /// The values that came from `.env` or from a template.
     pub used_defaults: BTreeMap<String, String>,
+    /// The names of the files that a person has applied from a folder. Empty if the files came from the branch.
+    pub local_files: BTreeSet<String>,
     /// The routes of a preview are copies of its parent's, so the apply leaves them alone.
     pub is_preview: bool,
 }
@@ -58,6 +60,7 @@ impl Goal {
             volume_groups,
             approved: BTreeSet::new(),
             used_defaults: reading.used_defaults.clone(),
+            local_files: file_names(reading),
             is_preview: false,
         })
     }
@@ -71,9 +74,20 @@ impl Goal {
         texts.map(|text| Notice { text, ..Notice::default() }).collect()
     }
 
+    /// Returns the files that a person has applied, if a later reading has others. A push would undo what the person chose.
+    pub fn files_unlike(&self, later: &Reading) -> Option<Vec<&str>> {
+        let differ = !self.local_files.is_empty() && self.local_files != file_names(later);
+        differ.then(|| self.local_files.iter().map(String::as_str).collect())
+    }
+
     pub fn group_of(&self, service: &str) -> Option<&VolumeGroup> {
         self.volume_groups.iter().find(|group| group.members.contains(service))
     }
+}
+
+/// Leaves out the folders, because a person's folder need not be a checkout of the repository.
+fn file_names(reading: &Reading) -> BTreeSet<String> {
+    reading.files.iter().filter_map(|path| path.rsplit('/').next()).map(str::to_owned).collect()
 }
 
 fn source_of(app: &AppSpec, digests: &BTreeMap<String, String>) -> Option<String> {

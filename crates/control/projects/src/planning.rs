@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use flynn_core::auth::Caller;
 use flynn_core::{ApiState, apps};
 use flynn_project_file::{Reading, slug};
-use flynn_project_plan::{Goal, PreviewRules, Work, compare};
+use flynn_project_plan::{Changes, Goal, PreviewRules, Work, compare};
 use flynn_project_types::receiver::Remote;
 use flynn_project_types::{Change, ChangeKind, Notice, Plan, PlanRequest, SourceTree};
 use flynn_store::{self as store, Error, Result, invalid};
@@ -38,8 +38,8 @@ pub(crate) struct Planned {
     pub(crate) remote: Option<Remote>,
     /// The files of the template, which its builds get.
     pub(crate) template: Option<SourceTree>,
-    /// A push alone must not apply this plan.
-    pub(crate) needs_a_person: bool,
+    /// Why a push alone must not apply this plan, as the rest of a sentence about its commit.
+    pub(crate) needs_a_person: Option<String>,
     /// Empty unless the project is a preview.
     pub(crate) missing_variables: Vec<String>,
 }
@@ -154,11 +154,15 @@ async fn plan_reading(
         match Goal::new(&reading, &source.tree.digests, &cluster) {
             Ok(mut goal) => {
                 goal.is_preview = source.is_for_preview();
+                if source.remote.is_some() {
+                    goal.local_files.clear();
+                }
+
                 let changes = compare(&goal, &project.applied, &cluster, request.pull);
                 let notes: Vec<Notice> =
                     changes.notes.iter().map(|(service, text)| reading.about(service, text)).collect();
                 reading.notes.extend(notes);
-                planned.needs_a_person = changes.publishes() || changes.detaches_a_volume();
+                planned.needs_a_person = reason_to_ask(&changes, &project.applied, &reading);
                 planned.plan.changes = changes.changes;
                 planned.plan.kept = changes.kept;
                 planned.work = changes.work;
@@ -177,6 +181,15 @@ async fn plan_reading(
     planned.project = project;
     planned.complete(has_new_secrets);
     Ok(planned)
+}
+
+fn reason_to_ask(changes: &Changes, applied: &Goal, reading: &Reading) -> Option<String> {
+    if changes.publishes() || changes.detaches_a_volume() {
+        return Some("would publish an address or detach a volume".to_owned());
+    }
+
+    let files = applied.files_unlike(reading).filter(|_| !changes.changes.is_empty())?;
+    Some(format!("has other files than the last apply, which read {} (see `flynn help project`)", files.join(", ")))
 }
 
 impl Planned {

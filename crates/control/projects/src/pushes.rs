@@ -85,11 +85,9 @@ async fn apply(api: &ApiState, id: Uuid, author: &str) -> Result<String> {
     let request = PlanRequest { project: project.name, from_branch: true, ..PlanRequest::default() };
     let planned = planning::plan(api, &caller, &request).await?;
     let commit = format!("The commit {:.7}", planned.remote.as_ref().map_or("", |remote| &remote.reference));
-    if planned.needs_a_person {
+    if let Some(reason) = &planned.needs_a_person {
         let command = format!("flynn apply --project {} --from-branch", request.project);
-        return Ok(format!(
-            "{commit} would publish an address or detach a volume, so it waits for a person: `{command}`"
-        ));
+        return Ok(format!("{commit} {reason}, so it waits for a person: `{command}`"));
     }
 
     let applied = start::apply(api, &caller, planned, &BTreeMap::new()).await?;

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::keys::note_others;
 use super::service::Service;
 use crate::description::{FileSpec, Volume, slug};
-use crate::reader::Result;
+use crate::reader::{Position, Result};
 use crate::templates::dokploy;
 use crate::yaml::{Node, Value};
 
@@ -173,6 +173,7 @@ impl Service<'_, '_> {
             path.rsplit_once('.').is_some_and(|(_, ending)| FILE_ENDINGS.split(' ').any(|known| known == ending));
         if !has_files && (kind == EntryKind::Folder || (kind == EntryKind::Missing && !is_file_name)) {
             self.reader.note(at, format!("{} has no files in the repository, so it becomes a volume", mount.source));
+            self.note_nested_volumes(&path, at);
             // The name must not depend on where the top of the repository is.
             self.add_volume(target, volume_name(mount.source.trim_start_matches("./").trim_end_matches('/')), mount);
             return Ok(());
@@ -185,6 +186,17 @@ impl Service<'_, '_> {
             );
         }
         self.reader.mount(&mut self.app, &path, target, at)
+    }
+
+    /// With Docker, a service that mounts `./data` also sees the files of another service in `./data/uploads`.
+    fn note_nested_volumes(&mut self, path: &str, at: &Position) {
+        let is_inside = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
+        let nested = self.reader.data_folders.iter().find(|other| is_inside(other, path) || is_inside(path, other));
+        if let Some(other) = nested {
+            let text = format!("./{path} and ./{other} become separate volumes, so neither has the files of the other");
+            self.reader.note(at, text);
+        }
+        self.reader.data_folders.insert(path.to_owned());
     }
 
     fn declaration(&self, section: &str, name: &str) -> Option<&Node> {

@@ -163,8 +163,11 @@ impl<'a, 'b> Service<'a, 'b> {
     fn env_file(&mut self, item: &Node) -> Result<()> {
         let name = item.get("path").unwrap_or(item).text()?;
         let path = self.reader.path(name, &item.at)?;
-        if item.text_of("required") == "false" && self.reader.kind_of(&path) == EntryKind::Missing {
-            return Ok(());
+        if item.text_of("required") == "false" {
+            if self.reader.kind_of(&path) == EntryKind::Missing {
+                return Ok(());
+            }
+            self.reader.out.files.insert(path.clone());
         }
 
         let text = self.reader.text(&path, &item.at)?;
@@ -174,9 +177,13 @@ impl<'a, 'b> Service<'a, 'b> {
             return Ok(());
         }
 
+        // `--set` replaces a value of `.env` for all services, or two of them would disagree about a password. Nobody can edit
+        // the files of a template, so there it replaces the values of all files.
+        // A preview stores random secrets after its first commit, which must not replace those that its volumes know.
+        let is_dotenv = !self.reader.is_preview && self.reader.find(".env").as_ref() == Some(&path);
+        let follows_project = is_dotenv || self.context.addresses.is_some();
         for (name, value) in dotenv::parse(self.reader, &path, &text)? {
-            // Nobody can edit the `.env` of a template, so `--set` takes its place.
-            let chosen = self.reader.input.variables.get(&name).filter(|_| self.context.addresses.is_some());
+            let chosen = self.reader.input.variables.get(&name).filter(|_| follows_project);
             self.app.env.insert(name, chosen.cloned().unwrap_or(value));
         }
         Ok(())

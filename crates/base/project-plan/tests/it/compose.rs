@@ -52,6 +52,33 @@ fn variables_come_from_the_project_and_from_dotenv_but_never_from_the_server() {
 }
 
 #[test]
+fn a_password_that_a_person_sets_reaches_the_services_that_read_dotenv_whole() {
+    let mut project = Project::web("env_file: [.env, other.env]");
+    project.write(".env", "PASSWORD=example");
+    project.write("other.env", "MODE=other");
+    project.variables.extend([("PASSWORD".into(), "chosen".into()), ("MODE".into(), "chosen".into())]);
+
+    let env = project.app("web").env;
+    assert_eq!((&*env["PASSWORD"], &*env["MODE"]), ("chosen", "other"));
+}
+
+#[test]
+fn the_plan_names_what_would_work_otherwise_with_docker() {
+    let mut project = Project::web("volumes: ['./data:/backup', './data/uploads:/uploads', './database:/db']");
+    project.write(".env", "COMPOSE_PROJECT_NAME=test\nCOMPOSE_FILE=compose.yaml:live.yaml");
+
+    let (reading, _) = project.read();
+    for part in ["become separate volumes", "this is the project shop", "Flynn reads compose.yaml,"] {
+        assert_eq!(
+            reading.notes.iter().filter(|note| note.text.contains(part)).count(),
+            1,
+            "{part}: {:?}",
+            reading.notes
+        );
+    }
+}
+
+#[test]
 fn a_file_from_windows_reads_like_a_clean_one() {
     let text = "services:\n  web:\n    image: shop\n    command: |\n      echo grüß\n";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));

@@ -147,6 +147,21 @@ fn a_secret_of_the_env_file_stays_out_of_an_export_and_is_missed_in_a_branch() {
 }
 
 #[test]
+fn a_branch_that_lacks_a_file_of_the_last_apply_is_noticed() {
+    for (name, text) in [("compose.override.yaml", "services: {web: {command: live}}"), ("local.env", "KEY=secret")] {
+        let line = "env_file: [{path: local.env, required: false}]";
+        let mut project = Project::web(line);
+        project.write(name, text);
+        project.apply();
+
+        let (same, _) = project.read();
+        assert_eq!(project.last.files_unlike(&same), None);
+        let (of_branch, _) = Project::web(line).read();
+        assert!(project.last.files_unlike(&of_branch).unwrap().contains(&name));
+    }
+}
+
+#[test]
 fn a_secret_in_a_command_that_viewers_can_read_is_refused() {
     let text = "secrets.KEY.generate = 32\n[apps.web]\nimage = 'shop'\nprocesses.app.command = 'serve ${KEY}'\n";
     Project::with("flynn.toml", text).assert_refused("viewers can read its commands");
