@@ -2,7 +2,7 @@
 
 use flynn_store as store;
 use flynn_store::{Change, NewEvent, Result, invalid};
-use flynn_types::acme::ManagedCertificate;
+use flynn_types::acme::{AcmeConfig, ManagedCertificate, WithExternalAccount};
 use flynn_types::controller::EventType;
 use flynn_types::router::{Certificate, Route};
 use sqlx::PgConnection;
@@ -15,6 +15,28 @@ const DISABLED: &str =
 pub fn emit(change: &mut Change, certificate: &ManagedCertificate) {
     let redacted = certificate.clone().without_key();
     change.emit(NewEvent::new(EventType::ManagedCertificate, &certificate.id, &redacted));
+}
+
+/// Has the failed orders of a zone, or of all zones, repeated at once.
+pub async fn retry_failed(change: &mut Change, zone: Option<&str>) -> Result<()> {
+    for certificate in store::managed_certificate::retry_failed(change.sql(), zone).await? {
+        emit(change, &certificate);
+    }
+    Ok(())
+}
+
+/// Stores the settings of ACME. The failures and rate limits of one account say nothing about another.
+pub async fn set_config(change: &mut Change, config: &WithExternalAccount<AcmeConfig>) -> Result<()> {
+    let account_of = |config: WithExternalAccount<AcmeConfig>| {
+        (config.object.directory_url, config.object.contact_email, config.external_account)
+    };
+
+    let before = account_of(store::acme::config(change.sql()).await?);
+    store::acme::set_config(change.sql(), config).await?;
+    if account_of(store::acme::config(change.sql()).await?) != before {
+        retry_failed(change, None).await?;
+    }
+    Ok(())
 }
 
 /// Returns a domain in the form that the table stores.

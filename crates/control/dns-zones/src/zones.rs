@@ -77,9 +77,7 @@ async fn set(State(api): State<ApiState>, Path(name): Path<String>, Input(input)
     store::route::lock_all(change.sql()).await?;
     store::dns_zone::set(change.sql(), &zone).await?;
     platform_certificates::choose_wildcards(&mut change).await?;
-    for certificate in store::managed_certificate::retry_within(change.sql(), &zone.name).await? {
-        managed_certificates::emit(&mut change, &certificate);
-    }
+    managed_certificates::retry_failed(&mut change, Some(&zone.name)).await?;
     audit::describe(format!("Set the keys of the DNS zone {}", zone.name));
     change.commit().await
 }

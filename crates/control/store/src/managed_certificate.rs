@@ -82,13 +82,14 @@ pub async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str) -> Res
     Ok(certificate(&upsert.bind(domain).bind(route_id).fetch_one(sql).await?)?)
 }
 
-/// Has the failed orders of a zone repeated at once, and returns their certificates. Their errors go now, because no router writes
+/// Has the failed orders of a zone, or of all zones, repeated at once, and returns their certificates. Their errors go now, because no router writes
 /// the record again if a wildcard makes the order unnecessary.
-pub async fn retry_within(sql: &mut PgConnection, zone: &str) -> Result<Vec<ManagedCertificate>> {
+pub async fn retry_failed(sql: &mut PgConnection, zone: Option<&str>) -> Result<Vec<ManagedCertificate>> {
     let update = sqlx::query(
         "UPDATE managed_certificates SET notes = notes - 'failure', last_error = NULL, last_error_at = NULL,
             updated_at = now(), status = CASE status WHEN 'failed' THEN 'pending' ELSE status END
-         WHERE deleted_at IS NULL AND notes ? 'failure' AND right('.' || domain, length($1) + 1) = '.' || $1 RETURNING *",
+         WHERE deleted_at IS NULL AND notes ? 'failure'
+           AND ($1 IS NULL OR right('.' || domain, length($1) + 1) = '.' || $1) RETURNING *",
     );
     Ok(all(&update.bind(zone).fetch_all(sql).await?, certificate)?)
 }

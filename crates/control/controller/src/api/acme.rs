@@ -86,7 +86,7 @@ async fn set_config(
     if key.is_empty() && kid.is_some_and(|kid| !kid.is_empty() && current_kid.as_deref() != Some(kid)) {
         return Err(invalid("eab_hmac_key", "is required with eab_kid"));
     }
-    store::acme::set_config(change.sql(), &input).await?;
+    managed_certificates::set_config(&mut change, &input).await?;
     let config = without_keys(store::acme::config(change.sql()).await?);
     change.emit(NewEvent::new(EventType::AcmeConfig, 1, &config));
     change.commit().await?;

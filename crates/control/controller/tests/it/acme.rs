@@ -147,6 +147,26 @@ async fn writes_of_a_former_lease_holder_are_refused() {
 }
 
 #[tokio::test]
+async fn an_operator_who_changes_the_authority_does_not_wait_for_the_rate_limit_of_the_former_one() {
+    let controller = enabled().await;
+    controller.post(ROUTES, &automatic("a.org")).await.json::<Route>();
+    let lease: AcmeLease = controller.acquire_acme_lease(&uuid::Uuid::new_v4().to_string()).await.json();
+    let failed = json!({ "certificate": { "status": "failed", "last_error": "too many" }, "notes": { "failure": 1 } });
+    controller.put(&format!("/acme/records/a.org?term={}", lease.term), &failed).await.json::<AcmeRecord>();
+
+    let status_with = async |directory: &str| {
+        let config = json!({
+            "enabled": true, "contact_email": "a@b.c", "terms_of_service_agreed": true, "directory_url": directory,
+        });
+        controller.put("/acme/config", &config).await.json::<AcmeConfig>();
+        let [certificate]: [ManagedCertificate; 1] = controller.get("/managed-certificates").await.json();
+        certificate.status
+    };
+    assert_eq!(status_with("").await, ManagedCertificateStatus::Failed);
+    assert_eq!(status_with("https://ca.example.com/directory").await, ManagedCertificateStatus::Pending);
+}
+
+#[tokio::test]
 async fn routers_receive_each_change_once() {
     let controller = enabled().await;
     let empty = controller.acme_records(0).await;

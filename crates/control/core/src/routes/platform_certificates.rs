@@ -61,7 +61,7 @@ async fn configure(change: &mut Change, request: PlatformCertificates) -> Result
     };
 
     change.emit(NewEvent::new(EventType::AcmeConfig, 1, &config));
-    store::acme::set_config(change.sql(), &WithExternalAccount { object: config, ..Default::default() }).await
+    managed_certificates::set_config(change, &WithExternalAccount { object: config, ..Default::default() }).await
 }
 
 /// Returns the routes directly below the cluster's domain that have only the cluster's own certificate.

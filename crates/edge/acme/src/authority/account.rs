@@ -80,13 +80,17 @@ async fn register_bound(
     external: &ExternalAccount,
     transport: &Transport,
 ) -> Result<Client, OrderError> {
-    let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
+    // Google's authority refuses an account without an address.
+    let contact = contact(context);
+    let contacts = Vec::from_iter(contact.as_deref());
+    let new = NewAccount { contact: &contacts, terms_of_service_agreed: true, only_return_existing: false };
     let binding = ExternalAccountKey::new(external.kid.clone(), external.hmac_key());
     let registered = builder(transport).create(&new, account.directory.clone(), Some(&binding)).await;
     let (client, credentials) = registered
         .map_err(|err| OrderError::at("register an account for the external one", &account.directory, err))?;
     let key = KeyPair::from_pkcs8_der_and_sign_algo(credentials.private_key(), &PKCS_ECDSA_P256_SHA256)?;
     (account.key, account.url) = (KeyPem::new(key.serialize_pem()), Some(client.id().to_owned()));
+    account.email.clone_from(&context.settings.email);
     context.lease.put_account(account).await?;
     let directory = &account.directory;
     let kid = &external.kid;
@@ -94,9 +98,13 @@ async fn register_bound(
     Ok(client)
 }
 
+fn contact(context: &Context<'_>) -> Option<String> {
+    context.settings.email.as_ref().map(|email| format!("mailto:{email}"))
+}
+
 async fn update_contact(context: &Context<'_>, account: &mut Account, client: &Client) -> Result<(), OrderError> {
-    let contact = context.settings.email.as_ref().map(|email| format!("mailto:{email}"));
-    let contacts: Vec<&str> = contact.iter().map(String::as_str).collect();
+    let contact = contact(context);
+    let contacts = Vec::from_iter(contact.as_deref());
     let result = client.update_contacts(&contacts).await;
     result.map_err(|err| OrderError::at("update the e-mail address", &account.directory, err))?;
     account.email.clone_from(&context.settings.email);

@@ -44,7 +44,7 @@ pub(super) async fn publish(lease: &Arc<dyn Lease>, domain: &Domain, value: &str
     }
 }
 
-/// A record that stays behind does no harm, so a failure is only logged.
+/// A failure is only logged, because it must not cost the certificate.
 pub(super) async fn withdraw(lease: &Arc<dyn Lease>, domain: &Domain, value: &str) {
     if let Err(err) = lease.remove_dns_challenge(domain, value).await {
         warn!(%domain, err = with_causes(&err), "the record of a DNS challenge stays in its zone");

@@ -23,6 +23,7 @@ pub(crate) struct Authority {
 /// The requests received so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestLog {
+    pub(crate) accounts: Vec<Value>,
     pub(crate) orders: Vec<Value>,
     /// Certificates whose renewal information was requested.
     pub(crate) renewal_checks: Vec<String>,
@@ -74,6 +75,12 @@ impl Authority {
     }
 }
 
+fn payload_of(request: &[u8]) -> Value {
+    let payload = serde_json::from_slice::<Value>(request).expect("JSON")["payload"].clone();
+    let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.as_str().expect("text")).expect("base64url");
+    serde_json::from_slice(&payload).expect("the payload is JSON")
+}
+
 async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2]>, seen: Arc<Mutex<RequestLog>>) {
     let mut stream = BufReader::new(stream);
     loop {
@@ -101,16 +108,16 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
                 ("200 OK", String::new(), directory.to_string())
             }
             ("/nonce", _) => ("200 OK", String::new(), String::new()),
-            ("/account", _) => ("201 Created", format!("Location: {}\r\n", url("account/1")), "{}".to_owned()),
+            ("/account", _) => {
+                seen.lock().accounts.push(payload_of(&body));
+                ("201 Created", format!("Location: {}\r\n", url("account/1")), "{}".to_owned())
+            }
             ("/order", _) if seen.lock().reject_nonce() => {
                 let problem = json!({ "type": "urn:ietf:params:acme:error:badNonce" });
                 ("400 Bad Request", String::new(), problem.to_string())
             }
             ("/order", _) => {
-                let payload = serde_json::from_slice::<Value>(&body).expect("JSON")["payload"].clone();
-                let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.as_str().expect("text")).expect("base64url");
-                let order = serde_json::from_slice(&payload).expect("an order");
-                seen.lock().orders.push(order);
+                seen.lock().orders.push(payload_of(&body));
                 let problem = json!({
                     "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates already issued",
                 });

@@ -1,4 +1,4 @@
-//! A certificate authority with rate limits.
+//! A certificate authority with rate limits, and with demands on new accounts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flynn_acme::store::Store as _;
 use flynn_acme::store::file_system::FileSystemStore;
-use flynn_acme::{Engine, Failure};
+use flynn_acme::{Engine, ExternalAccount, Failure, Settings};
 use flynn_telemetry::Metrics;
 use tokio::sync::watch;
 
@@ -59,5 +59,27 @@ async fn retry_after_is_respected_and_rejected_nonces_are_no_failure() {
     failure(&store, "b.example.com").await;
     assert_eq!(failure(&store, "a.example.com").await, first);
     assert_eq!(authority.seen().orders.len(), 2, "one for each");
+    engine.stop().await;
+}
+
+#[tokio::test]
+async fn an_operator_registers_with_an_authority_that_requires_a_binding_and_an_address() {
+    let authority = Authority::start(None).await;
+    let settings = Settings { email: Some("ops@example.com".to_owned()), ..authority.settings() };
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = FileSystemStore::open(folder.path().to_owned()).await.expect("the folder is ours");
+    let store = Arc::new(store.with_external_account(ExternalAccount::new("id", "a2V5")));
+
+    let (_domains, receiver) = watch::channel(Arc::new(BTreeSet::from([Arc::from("a.example.com")])));
+    let engine = Engine::start(
+        watch::channel(Some(settings)).1,
+        Arc::clone(&store) as _,
+        Arc::default(),
+        receiver,
+        &Metrics::new("flynn_router"),
+    );
+    failure(&store, "a.example.com").await;
+
+    assert_eq!(authority.seen().accounts[0]["contact"][0], "mailto:ops@example.com");
     engine.stop().await;
 }

@@ -8,6 +8,7 @@ use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{App, JobState};
 use flynn_types::report::Warning;
 use flynn_types::roster::Absences;
+use flynn_types::setup::covering_wildcard;
 
 use super::CertificateRow;
 
@@ -78,31 +79,22 @@ impl Records {
     }
 
     async fn read_certificates(&mut self, controller: &Controller, apps: &BTreeMap<String, App>) -> Option<()> {
+        let automatic = automatic_certificates(controller).await?;
         for route in controller.routes().await.ok()?.into_iter().flatten() {
             let app = route.parent_ref.rsplit('/').next().and_then(|id| apps.get(id));
-            let Some(app) = app.filter(|_| route.managed_certificate_domain.is_empty()) else { continue };
+            let Some(app) = app.filter(|_| !is_issued(&route.managed_certificate_domain, &automatic)) else { continue };
             let source = match Component::of(app) {
+                _ if !route.managed_certificate_domain.is_empty() => CertificateSource::Automatic,
                 Some(_) => CertificateSource::Cluster,
                 None => CertificateSource::Route { app: app.name.clone(), id: route.id },
             };
             self.add_certificate(&route.domain, &route.certificate.unwrap_or_default().cert, source);
         }
 
-        let mut after = 0;
-        loop {
-            let page = controller.acme_records(after).await.ok()?;
-            for record in page.records.iter().filter(|record| !record.deleted) {
-                self.add_certificate(
-                    &record.certificate.domain,
-                    &record.certificate.cert,
-                    CertificateSource::Automatic,
-                );
-            }
-            if !page.more {
-                return Some(());
-            }
-            after = page.revision;
+        for (domain, pem) in &automatic {
+            self.add_certificate(domain, pem, CertificateSource::Automatic);
         }
+        Some(())
     }
 
     /// Omits the jobs that wait for a volume on a removed host, because the cluster gives those volumes up by itself.
@@ -120,6 +112,27 @@ impl Records {
     }
 }
 
+/// Returns the automatic certificates that have been issued, by their domains.
+async fn automatic_certificates(controller: &Controller) -> Option<BTreeMap<String, String>> {
+    let mut certificates = BTreeMap::new();
+    let mut after = 0;
+    loop {
+        let page = controller.acme_records(after).await.ok()?;
+        let issued = page.records.into_iter().filter(|record| !record.deleted && !record.certificate.cert.is_empty());
+        certificates.extend(issued.map(|record| (record.certificate.domain, record.certificate.cert)));
+        if !page.more {
+            return Some(certificates);
+        }
+        after = page.revision;
+    }
+}
+
+/// Whether an automatic certificate covers a route's managed domain. Until then, the router serves the route's own one.
+fn is_issued(managed_domain: &str, automatic: &BTreeMap<String, String>) -> bool {
+    let domain = managed_domain.trim_end_matches('.').to_ascii_lowercase();
+    automatic.contains_key(&domain) || covering_wildcard(&domain).is_some_and(|name| automatic.contains_key(&name))
+}
+
 fn expiry(pem: &str) -> Option<DateTime<Utc>> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
     DateTime::from_timestamp(pem.parse_x509().ok()?.validity().not_after.timestamp(), 0)
@@ -130,6 +143,15 @@ mod tests {
     use flynn_types::roster::Absence;
 
     use super::*;
+
+    #[test]
+    fn an_uploaded_certificate_is_watched_until_the_first_automatic_one_arrives() {
+        let automatic = BTreeMap::from(["a.org", "*.b.org"].map(|domain| (domain.to_owned(), "PEM".to_owned())));
+
+        for (domain, expected) in [("A.org.", true), ("www.b.org", true), ("www.a.org", false), ("", false)] {
+            assert_eq!(is_issued(domain, &automatic), expected, "{domain}");
+        }
+    }
 
     #[test]
     fn an_operator_who_has_removed_a_host_is_not_asked_to_decommission_its_volumes() {
