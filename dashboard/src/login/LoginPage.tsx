@@ -17,7 +17,11 @@ const SSO_ERRORS = new Map([
   ["not_invited", "None of your groups has access to this cluster. Ask an administrator for an invitation."],
   [
     "email_taken",
-    "An account already has your e-mail address. Log in with its password, then connect single sign-on on the account page.",
+    "An account already has your e-mail address. Log in with its password, then connect single sign-on on the account page. If it has no password, ask an administrator to run flynn user reset.",
+  ],
+  [
+    "other_invitee",
+    "This invitation is for another e-mail address. Log out at your identity provider and open the link again, or ask the inviter to give your account the role.",
   ],
   [
     "unverified_email",

@@ -41,6 +41,13 @@ pub async fn of_user(sql: &mut PgConnection, email: &str) -> Result<Vec<Grant>> 
     Ok(all(&sqlx::query(select!("email = $1")).bind(email).fetch_all(sql).await?, grant)?)
 }
 
+pub async fn role_in(sql: &mut PgConnection, email: &str, target: &Target) -> Result<Option<Role>> {
+    let (team, app_id) = target.columns();
+    let select = sqlx::query("SELECT role FROM grants WHERE email = $1 AND (team = $2 OR app_id = $3)");
+    let row = select.bind(email).bind(team).bind(app_id).fetch_optional(sql).await?;
+    Ok(row.map(|row| row.parsed("role")).transpose()?)
+}
+
 /// Grants, changes or revokes a role. Returns the previous one.
 pub async fn set(sql: &mut PgConnection, email: &str, target: &Target, role: Option<Role>) -> Result<Option<Role>> {
     let (team, app_id) = target.columns();
@@ -59,12 +66,13 @@ pub async fn set(sql: &mut PgConnection, email: &str, target: &Target, role: Opt
     Ok(previous)
 }
 
-/// A person who leaves a team also loses their roles in its single apps.
-pub async fn delete_in_apps_of(sql: &mut PgConnection, email: &str, team: &str) -> Result<()> {
+/// A person who leaves a team also loses their roles in its single apps. Returns whether they had any.
+pub async fn delete_in_apps_of(sql: &mut PgConnection, email: &str, team: &str) -> Result<bool> {
     let delete =
         sqlx::query("DELETE FROM grants WHERE email = $1 AND app_id IN (SELECT app_id FROM apps WHERE team = $2)");
-    delete.bind(email).bind(team).execute(&mut *sql).await?;
-    invitation::delete_unbacked(sql, email).await
+    let deleted = delete.bind(email).bind(team).execute(&mut *sql).await?;
+    invitation::delete_unbacked(sql, email).await?;
+    Ok(deleted.rows_affected() > 0)
 }
 
 pub async fn delete_of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<()> {

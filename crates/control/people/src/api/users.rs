@@ -36,17 +36,19 @@ pub(super) async fn set_role(api: &ApiState, email: &str, target: Target, role: 
     let mut change = api.change().await?;
     let email = find(change.sql(), email).await?.email;
     let previous = store::grant::set(change.sql(), &email, &target, role).await?;
+    let had_apps = match (&target, role) {
+        (Target::Team(team), None) => store::grant::delete_in_apps_of(change.sql(), &email, team).await?,
+        _ => false,
+    };
 
     audit::describe(match (role, previous) {
         (Some(role), _) => format!("Give {email} the role {role}"),
         (None, Some(previous)) => format!("Take the role {previous} from {email}"),
+        (None, None) if had_apps => format!("Take the roles in the team's apps from {email}"),
         (None, None) => {
             return Err(ApiError::object_not_found(format!("{email} has no role of their own there")).into());
         }
     });
-    if let (Target::Team(team), None) = (&target, role) {
-        store::grant::delete_in_apps_of(change.sql(), &email, team).await?;
-    }
     change.commit().await
 }
 

@@ -84,5 +84,10 @@ pub(super) async fn redeem(sql: &mut PgConnection, invitation: &Invitation, emai
     } else {
         return Ok(());
     };
-    store::grant::set(sql, email, &target, Some(invitation.role)).await.map(drop)
+
+    // An invitation lowers no role, and a role that comes from a group should go on following that group.
+    if store::grant::role_in(sql, email, &target).await? < Some(invitation.role) {
+        store::grant::set(sql, email, &target, Some(invitation.role)).await?;
+    }
+    Ok(())
 }

@@ -63,6 +63,8 @@ enum SignOnError {
     UnverifiedEmail(String),
     #[error("this identity at the provider, or this account, is connected to another one already")]
     AlreadyConnected,
+    #[error("the invitation is for {invited}, but the provider has logged in {found}")]
+    OtherInvitee { invited: String, found: String },
     #[error(transparent)]
     Other(#[from] Error),
 }
@@ -139,6 +141,7 @@ pub(super) async fn finish(
                 SignOnError::Provider(ProviderError::TooManyGroups) => "too_many_groups",
                 SignOnError::UnverifiedEmail(_) => "unverified_email",
                 SignOnError::AlreadyConnected => "already_connected",
+                SignOnError::OtherInvitee { .. } => "other_invitee",
                 SignOnError::Provider(_) => "provider",
                 SignOnError::NotInvited(_) => "not_invited",
                 SignOnError::EmailTaken(_) => "email_taken",
@@ -182,6 +185,9 @@ async fn sign_on(
         None if is_connecting => account_to_connect(sql, &start.connection, headers).await?,
         None => create_account(api, sql, &profile, invitation.as_ref()).await?,
     };
+    if let Some(other) = invitation.as_ref().filter(|it| !it.email.is_empty() && it.email != email) {
+        return Err(SignOnError::OtherInvitee { invited: other.email.clone(), found: email });
+    }
     store::user::set_sso_identity(sql, &email, Some(&profile.identity)).await?;
 
     for team in profile.roles.keys() {

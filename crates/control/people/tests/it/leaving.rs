@@ -31,6 +31,20 @@ async fn a_reset_ends_everything_that_a_thief_of_the_account_has() {
 }
 
 #[tokio::test]
+async fn a_contractor_who_has_only_apps_of_a_team_is_removed_from_that_team() {
+    let company = Company::new().await;
+    let contractor = company.member("contractor", "rival", "developer").await;
+    let role = json!({ "role": "developer" });
+    company.controller.put("/apps/shop/access/contractor@example.com", &role).await.empty();
+    contractor.get("/apps/shop").await.says(200, "");
+
+    company.controller.delete("/teams/web/members/contractor@example.com").await.empty();
+
+    contractor.get("/apps/shop").await.says(404, "");
+    company.controller.delete("/teams/web/members/contractor@example.com").await.says(404, "no role");
+}
+
+#[tokio::test]
 async fn no_new_token_lasts_for_decades() {
     let company = Company::new().await;
     let developer = company.member("developer", "web", "developer").await;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use flynn_controller::Mode;
 use flynn_core::config::SingleSignOn;
 use flynn_test_controller::{Browser, Company, PASSWORD, SITE};
-use flynn_types::access::User;
+use flynn_types::access::{Invitation, Role, User};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -153,4 +153,41 @@ async fn a_team_that_requires_single_sign_on_admits_no_login_by_password() {
     company.bearer(token["secret"].as_str().unwrap()).get("/apps/shop").await.says(403, "requires single sign-on");
     let (token, _) = company.deploy_token(&client).await;
     token.get("/apps/shop").await.says(200, "");
+}
+
+async fn sign_on_invited(company: &Company, invitation: &Invitation, login: &str) -> String {
+    let start = json!({ "invitation": invitation.url.split_once('#').unwrap().1 });
+    pass_provider(&mut company.browser("192.0.2.3"), "/auth/sso", start, login).await
+}
+
+async fn roles_after_sign_on(company: &Company, login: &str) -> Vec<Role> {
+    let mut browser = company.browser("192.0.2.1");
+    sign_on(&mut browser, login).await;
+    user_in(&browser).await.unwrap().grants.iter().map(|grant| grant.role).collect()
+}
+
+#[tokio::test]
+async fn an_invited_person_who_leaves_their_group_loses_the_team() {
+    let (company, _provider) = start("").await;
+    let invited = json!({ "email": "ann@example.com", "team": "web", "role": "viewer" });
+    let invitation: Invitation = company.controller.post("/invitations", &invited).await.json();
+
+    sign_on_invited(&company, &invitation, "ann+staff").await;
+    assert_eq!(roles_after_sign_on(&company, "ann+staff").await, [Role::Developer]);
+
+    assert_eq!(roles_after_sign_on(&company, "ann").await, []);
+}
+
+#[tokio::test]
+async fn a_colleague_who_opens_an_invitation_does_not_use_it_up() {
+    let (company, _provider) = start("").await;
+    assert_eq!(roles_after_sign_on(&company, "ann+staff").await, [Role::Developer]);
+    let invited = json!({ "email": "bob@example.com", "team": "web", "role": "admin" });
+    let invitation: Invitation = company.controller.post("/invitations", &invited).await.json();
+
+    assert_eq!(sign_on_invited(&company, &invitation, "ann+staff").await, "/login?error=other_invitee");
+
+    sign_on_invited(&company, &invitation, "bob").await;
+    assert_eq!(roles_after_sign_on(&company, "bob").await, [Role::Admin]);
+    assert_eq!(roles_after_sign_on(&company, "ann+staff").await, [Role::Developer]);
 }
