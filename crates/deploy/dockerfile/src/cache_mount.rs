@@ -1,9 +1,9 @@
 //! Emulates `RUN --mount` of the types `cache` and `tmpfs`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, Metadata, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::IgnoreRules;
@@ -12,65 +12,44 @@ use crate::mount_point::{NewDirs, remove_all};
 use crate::snapshot::Snapshot;
 
 /// A directory whose new contents stay out of the image. Build jobs lack the privilege for real mounts.
+///
+/// The cache's files are copied in, and all additions move back afterwards. A symlink would be faster, but `cp -r` and `tar`
+/// would take the link instead of the files.
 #[derive(Debug)]
 pub(crate) struct Cache {
     path: PathBuf,
-    original: OriginalDirectory,
-}
-
-#[derive(Debug)]
-enum OriginalDirectory {
-    /// A symlink to the cache takes the directory's place.
-    Missing(NewDirs),
-    /// A symlink to the cache replaces the directory.
-    Empty(Metadata),
-    /// The directory has files, so it stays. The cache's files are copied in, and all additions move back afterwards.
-    Full { files: Snapshot, cache: PathBuf },
+    cache: PathBuf,
+    /// The image's own files stay visible.
+    files: Snapshot,
+    permissions: Permissions,
+    created: NewDirs,
 }
 
 impl Cache {
     /// `cache` is the backing directory, which is created if needed.
     pub(crate) fn open(path: PathBuf, cache: &Path) -> io::Result<Self> {
-        let metadata = match path.symlink_metadata() {
-            Err(err) if err.kind() == io::ErrorKind::NotFound => None,
-            metadata => Some(metadata?),
-        };
         fs::create_dir_all(cache)?;
-        if metadata.is_some() && fs::read_dir(&path)?.next().is_some() {
-            let files = Snapshot::list(&path, &BTreeSet::new())?;
-            copy_additions(cache, &files, &path)?;
-            return Ok(Self { path, original: OriginalDirectory::Full { files, cache: cache.to_owned() } });
-        }
+        let created = NewDirs::create(&path)?;
+        let files = Snapshot::list(&path, &BTreeSet::new())?;
+        copy_additions(cache, &files, &path)?;
+
         // The command may run as any user.
-        fs::set_permissions(cache, Permissions::from_mode(0o777))?;
-        let original = match metadata {
-            Some(metadata) => fs::remove_dir(&path).map(|()| OriginalDirectory::Empty(metadata))?,
-            None => OriginalDirectory::Missing(NewDirs::create(path.parent().unwrap_or(&path))?),
-        };
-        symlink(cache, &path)?;
-        Ok(Self { path, original })
+        let permissions = path.metadata()?.permissions();
+        fs::set_permissions(&path, Permissions::from_mode(permissions.mode() | 0o777))?;
+        Ok(Self { path, cache: cache.to_owned(), files, permissions, created })
     }
 
     /// Restores the directory. As with Docker, a missing one is missing again.
     pub(crate) fn close(self) -> io::Result<()> {
-        match self.original {
-            OriginalDirectory::Missing(parents) => {
-                fs::remove_file(&self.path)?;
-                parents.remove();
-                Ok(())
-            }
-            OriginalDirectory::Empty(metadata) => {
-                fs::remove_file(&self.path)?;
-                fs::create_dir(&self.path)?;
-                chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
-                fs::set_permissions(&self.path, metadata.permissions())
-            }
-            OriginalDirectory::Full { files, cache } => {
-                fs::remove_dir_all(&cache)?;
-                fs::create_dir(&cache)?;
-                copy_additions(&self.path, &files, &cache)?.iter().try_for_each(|path| remove_all(path))
-            }
-        }
+        // Unlike a real mount, the directory can be removed by the command.
+        fs::create_dir_all(&self.path)?;
+        fs::remove_dir_all(&self.cache)?;
+        fs::create_dir(&self.cache)?;
+        copy_additions(&self.path, &self.files, &self.cache)?.iter().try_for_each(|path| remove_all(path))?;
+
+        fs::set_permissions(&self.path, self.permissions)?;
+        self.created.remove();
+        Ok(())
     }
 }
 
@@ -109,6 +88,23 @@ mod tests {
         let cache = open();
         assert_eq!(fs::read_to_string(path.join("folder/file")).unwrap(), "1");
         cache.close().unwrap();
+    }
+
+    #[test]
+    fn a_command_copies_or_moves_its_result_out_of_a_cache() {
+        let root = tempfile::tempdir().unwrap();
+        let caches = tempfile::tempdir().unwrap();
+        let cache = Cache::open(root.path().join("dist"), &caches.path().join("dist")).unwrap();
+
+        let script =
+            "echo built >dist/page; mkfifo dist/pipe; cp -r dist copied; mv dist moved; mkdir dist; mkfifo dist/pipe";
+        assert!(std::process::Command::new("sh").args(["-ec", script]).current_dir(&root).status().unwrap().success());
+        cache.close().unwrap();
+        caches.close().unwrap();
+
+        for page in ["copied/page", "moved/page"] {
+            assert_eq!(fs::read_to_string(root.path().join(page)).unwrap(), "built\n");
+        }
     }
 
     #[test]

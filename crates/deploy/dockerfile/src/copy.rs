@@ -122,6 +122,11 @@ fn copy_below(
         let (uid, gid) = attributes.owner.unwrap_or((metadata.uid(), metadata.gid()));
         return lchown(to, Some(uid), Some(gid));
     }
+    // A command may leave a socket or a pipe in a cache, and reading a pipe would never end.
+    if !metadata.is_file() {
+        return Ok(());
+    }
+
     fs::copy(from, to)?;
     attributes.set(to, Some(&metadata), if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 })?;
 
