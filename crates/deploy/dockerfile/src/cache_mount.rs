@@ -1,9 +1,9 @@
 //! Emulates `RUN --mount` of the types `cache` and `tmpfs`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, Permissions};
+use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use crate::IgnoreRules;
@@ -21,22 +21,21 @@ pub(crate) struct Cache {
     cache: PathBuf,
     /// The image's own files stay visible.
     files: Snapshot,
-    permissions: Permissions,
+    original: Metadata,
     created: NewDirs,
 }
 
 impl Cache {
-    /// `cache` is the backing directory, which is created if needed.
-    pub(crate) fn open(path: PathBuf, cache: &Path) -> io::Result<Self> {
+    /// `cache` is the backing directory, which is created if needed. The directory belongs to `user` during the command.
+    pub(crate) fn open(path: PathBuf, cache: &Path, user: (u32, u32)) -> io::Result<Self> {
         fs::create_dir_all(cache)?;
         let created = NewDirs::create(&path)?;
         let files = Snapshot::list(&path, &BTreeSet::new())?;
         copy_additions(cache, &files, &path)?;
 
-        // The command may run as any user.
-        let permissions = path.metadata()?.permissions();
-        fs::set_permissions(&path, Permissions::from_mode(permissions.mode() | 0o777))?;
-        Ok(Self { path, cache: cache.to_owned(), files, permissions, created })
+        let original = path.metadata()?;
+        chown(&path, Some(user.0), Some(user.1))?;
+        Ok(Self { path, cache: cache.to_owned(), files, original, created })
     }
 
     /// Restores the directory. As with Docker, a missing one is missing again.
@@ -47,7 +46,8 @@ impl Cache {
         fs::create_dir(&self.cache)?;
         copy_additions(&self.path, &self.files, &self.cache)?.iter().try_for_each(|path| remove_all(path))?;
 
-        fs::set_permissions(&self.path, self.permissions)?;
+        chown(&self.path, Some(self.original.uid()), Some(self.original.gid()))?;
+        fs::set_permissions(&self.path, self.original.permissions())?;
         self.created.remove();
         Ok(())
     }
@@ -79,7 +79,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let caches = tempfile::tempdir().unwrap();
         let path = root.path().join("a/cache");
-        let open = || Cache::open(path.clone(), &caches.path().join("one")).unwrap();
+        let open = || Cache::open(path.clone(), &caches.path().join("one"), (0, 0)).unwrap();
         let cache = open();
         fs::create_dir(path.join("folder")).unwrap();
         fs::write(path.join("folder/file"), "1").unwrap();
@@ -94,7 +94,7 @@ mod tests {
     fn a_command_copies_or_moves_its_result_out_of_a_cache() {
         let root = tempfile::tempdir().unwrap();
         let caches = tempfile::tempdir().unwrap();
-        let cache = Cache::open(root.path().join("dist"), &caches.path().join("dist")).unwrap();
+        let cache = Cache::open(root.path().join("dist"), &caches.path().join("dist"), (0, 0)).unwrap();
 
         let script =
             "echo built >dist/page; mkfifo dist/pipe; cp -r dist copied; mv dist moved; mkdir dist; mkfifo dist/pipe";
@@ -113,14 +113,16 @@ mod tests {
         let caches = tempfile::tempdir().unwrap();
         let at = |name: &str| root.path().join(name);
         fs::create_dir_all(at("archives/partial")).unwrap();
-        let open = || Cache::open(root.path().to_owned(), &caches.path().join("apt")).unwrap();
+        let open = || Cache::open(root.path().to_owned(), &caches.path().join("apt"), (7, 8)).unwrap();
         let cache = open();
+        assert_eq!(root.path().metadata().unwrap().uid(), 7);
         fs::create_dir(at("lists")).unwrap();
         for name in ["archives/a.deb", "lists/index", "lists.old"] {
             fs::write(at(name), name).unwrap();
         }
         cache.close().unwrap();
         assert!(at("archives/partial").is_dir() && !at("archives/a.deb").exists() && !at("lists").exists());
+        assert_eq!(root.path().metadata().unwrap().uid(), 0);
 
         let cache = open();
         assert_eq!(fs::read_to_string(at("archives/a.deb")).unwrap(), "archives/a.deb");

@@ -14,7 +14,7 @@ use crate::mode::Mode;
 use crate::mount_emulation::Mounts;
 use crate::repository::is_repository;
 use crate::settings::Settings;
-use crate::{Command, Copy, IgnoreRules, Instruction, Run, StepError, add, glob, print_line, users};
+use crate::{Command, Copy, IgnoreRules, Instruction, Run, StepError, add, daemons, glob, print_line, users};
 
 const ETC: &str = "/etc";
 /// The default `PATH` of commands.
@@ -72,8 +72,12 @@ impl Executor<'_> {
         process.envs(self.build_env.variables(self.dir).map_err(FileError::at("write to", self.dir))?);
         process.envs(self.settings.proxies()).envs(&image.env).envs(&image.arguments);
         process.current_dir(self.settings.resolve_path("")).uid(user.uid).gid(user.gid).stdin(Stdio::null());
-        let mounts = Mounts::open(&run.mounts, self, &mut process)?;
+        let mounts = Mounts::open(&run.mounts, self, &user, &mut process)?;
+
+        let processes = Path::new("/proc");
+        daemons::adopt().map_err(FileError::at("watch the processes in", processes))?;
         let status = process.status().map_err(|err| StepError::Start { program: program.clone(), err })?;
+        daemons::end_all().map_err(FileError::at("end the processes in", processes))?;
         if !status.success() {
             return Err(StepError::Failed(status));
         }

@@ -15,6 +15,7 @@ mod build;
 pub mod builder_layer;
 mod cache_mount;
 mod copy;
+mod daemons;
 mod digests;
 mod dockerignore;
 mod error;

@@ -11,6 +11,7 @@ use crate::cache_mount::Cache;
 use crate::copy::{self, Attributes};
 use crate::executor::Executor;
 use crate::mount_point::{Covered, NewDirs, remove_all};
+use crate::users::User;
 use crate::{IgnoreRules, Mount, MountKind, SecretMount, StepError, print_line};
 
 /// The active mounts of a command.
@@ -47,27 +48,33 @@ enum Cleanup {
 
 impl Mounts {
     /// Sets up all mounts and adds secrets to the command's environment.
-    pub(crate) fn open(mounts: &[Mount], executor: &Executor<'_>, process: &mut Process) -> Result<Self, StepError> {
+    pub(crate) fn open(
+        mounts: &[Mount],
+        executor: &Executor<'_>,
+        user: &User,
+        process: &mut Process,
+    ) -> Result<Self, StepError> {
+        let owner = (user.uid, user.gid);
         let mut open = Self::default();
         for mount in mounts {
             let target = executor.settings.resolve_path(&executor.settings.expand(&mount.target)?);
             let failed = FileError::at("put files at", &target);
             match &mount.kind {
                 MountKind::Cache(name) => {
-                    let name = executor.settings.expand(name)?.trim_matches('/').replace('/', "_");
-                    let cache = Cache::open(target.clone(), &executor.dir.join("caches").join(name));
+                    let name = Some(executor.settings.expand(name)?).filter(|name| !name.is_empty());
+                    let name = name.unwrap_or_else(|| target.display().to_string()).trim_matches('/').replace('/', "_");
+                    let cache = Cache::open(target.clone(), &executor.dir.join("caches").join(name), owner);
                     open.changes.push(Change::Cache(cache.map_err(failed)?));
                 }
                 MountKind::Tmpfs => {
                     let dir = executor.dir.join(format!("scratch{}", open.tmpfs_dirs.len()));
-                    open.changes.push(Change::Cache(Cache::open(target.clone(), &dir).map_err(failed)?));
+                    open.changes.push(Change::Cache(Cache::open(target.clone(), &dir, owner).map_err(failed)?));
                     open.tmpfs_dirs.push(dir);
                 }
                 MountKind::Bind { from, source } => {
                     let (dir, from_git) = executor.source(from.as_deref());
                     let source = dir.join(executor.settings.expand(source)?.trim_start_matches('/'));
-                    let owner = from_git.then_some((0, 0));
-                    let attributes = Attributes { owner, mode: None, from_git };
+                    let attributes = Attributes { owner: from_git.then_some((0, 0)), mode: None, from_git };
                     let metadata = source.symlink_metadata().map_err(FileError::at("find", &source))?;
                     let added = if metadata.is_dir() { AddedFiles::dir(&target) } else { AddedFiles::file(&target) };
                     let added = added.map_err(FileError::at("make room for", &target))?;

@@ -24,10 +24,11 @@ RUN --mount=type=cache,target=/cache --mount=type=secret,id=KEY --mount=source=p
     --mount=type=tmpfs,target=/scratch --mount=type=tmpfs,target=/bin --mount=type=cache,target=/pages/built \
     --mount=source=pages/index.html,target=/etc/passwd \
     echo "$(id -u) $SAID $(cat /cache/*) $(cat /run/secrets/KEY /pages/index.html)" >>index.html; \
-    [ "$(cat /etc/passwd) $WORD" = "a page hello" ] || exit; echo kept >/cache/file; touch /pages/new /scratch/new; rm /etc/gone
+    [ "$(cat /etc/passwd) $WORD" = "a page hello" ] || exit; echo kept >/cache/file; touch /pages/new /scratch/new; rm /etc/gone; \
+    (busybox setsid busybox sleep 30 & echo $! >/tmp/daemon)
 USER me
 WORKDIR /tmp/own/work
-RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && touch here ../above && [ /triggered -nt /etc/passwd ]
+RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && [ ! -e /proc/$(cat /tmp/daemon) ] && touch here ../above && [ /triggered -nt /etc/passwd ]
 FROM scratch
 COPY --from=build --chown=7:8 /srv /tmp/who /www/
 ADD --chown=5:6 data.tgz /data/new/

@@ -1,0 +1,36 @@
+//! Ends the processes that a command leaves behind, such as Gradle's daemon. They would go on changing files that are being saved.
+
+use std::{fs, io};
+
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, waitpid};
+
+/// Makes this process the parent of each descendant whose own parent ends.
+pub(crate) fn adopt() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// Kills all descendants, one generation after the other.
+pub(crate) fn end_all() -> io::Result<()> {
+    loop {
+        let mut killed = children()?;
+        killed.retain(|child| kill_process(*child, Signal::KILL).is_ok());
+        if killed.is_empty() {
+            return Ok(());
+        }
+
+        for child in killed {
+            waitpid(Some(child), WaitOptions::empty())?;
+        }
+    }
+}
+
+fn children() -> io::Result<Vec<Pid>> {
+    let line_of_child = format!("\nPPid:\t{}\n", getpid().as_raw_nonzero());
+    let is_child = |id: &i32| {
+        let status = fs::read(format!("/proc/{id}/status")).unwrap_or_default();
+        String::from_utf8_lossy(&status).contains(&line_of_child)
+    };
+
+    let ids = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    Ok(ids.filter(is_child).filter_map(Pid::from_raw).collect())
+}
