@@ -26,7 +26,9 @@ pub(super) fn a_newcomer_gets_two_databases_with_one_deployment_and_no_silence(p
     let screen = record(user, &format!("cd {} && {commands}", blog.dir().display()), |_| {});
 
     assert_eq!(screen.matches("Starting new jobs").count(), 1, "{screen}");
-    assert_contains(&screen, &["Creating the postgres resource (", "Checking that the new jobs stay up for 5 s"]);
+    // The status line needs a second of silence. A server may start sooner than that, but a deployment never ends so soon.
+    let steps = ["Creating the postgres resource", "Checking that the new jobs stay up for 5 s", "Deploying blog ("];
+    assert_contains(&screen, &steps);
     assert_contains(&blog.run("flynn exec web.1 printenv DATABASE_URL REDIS_URL"), &["postgres://", "redis://"]);
 
     std::fs::write(blog.dir().join("slow.sql"), WAITING_SQL).unwrap();
