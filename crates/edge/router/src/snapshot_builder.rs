@@ -256,7 +256,7 @@ impl SnapshotBuilder {
         let http = HttpRoute {
             service: self.service(&route.service),
             leader: route.leader,
-            sticky: route.sticky,
+            cookie_path: route.sticky.then(|| crate::sticky_cookie::path_of(&route.path).into()),
             keep_alive: !route.disable_keep_alives,
             protocol,
             maintenance: route.maintenance,

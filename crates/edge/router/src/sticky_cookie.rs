@@ -87,17 +87,30 @@ impl CookieKey {
     }
 }
 
-/// Returns the still encrypted value of a request's sticky cookie.
+/// Returns the still encrypted value of a request's sticky cookie. Of several, clients send the one with the longest path first.
 pub fn find(headers: &HeaderMap) -> Option<&str> {
-    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))
+    // The app's own cookies may hold any bytes.
+    let pairs =
+        headers.get_all(header::COOKIE).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs
+        .filter_map(|pair| str::from_utf8(pair).ok())
+        .find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))
+}
+
+/// Returns the cookie's path for a route's path, so that the sticky routes of a domain do not replace each other's cookie.
+///
+/// A path that clients would encode cannot be compared with a cookie's path, so its cookie covers the whole domain.
+pub(crate) fn path_of(route_path: &str) -> &str {
+    let path = route_path.trim_end_matches('/');
+    let is_plain = path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte));
+    if is_plain && !path.is_empty() { path } else { "/" }
 }
 
 /// Returns the `Set-Cookie` header of a session cookie with this value.
-pub fn set_cookie(value: &str, is_https: bool) -> HeaderValue {
+pub(crate) fn set_cookie(value: &str, path: &str, is_https: bool) -> HeaderValue {
     // The cookie grants nothing, and a front end on another site needs it too. Browsers allow that only over HTTPS.
     let scope = if is_https { "; Secure; SameSite=None" } else { "" };
-    HeaderValue::from_str(&format!("{NAME}={value}; Path=/; HttpOnly{scope}")).expect("base64 is a header value")
+    HeaderValue::from_str(&format!("{NAME}={value}; Path={path}; HttpOnly{scope}")).expect("both are plain ASCII")
 }
 
 #[cfg(test)]

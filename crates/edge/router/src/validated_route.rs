@@ -39,7 +39,8 @@ pub enum InvalidRoute {
 pub(crate) struct HttpRoute {
     pub(crate) service: Arc<Service>,
     pub(crate) leader: bool,
-    pub(crate) sticky: bool,
+    /// The path of the sticky cookie. `None` for a route that is not sticky.
+    pub(crate) cookie_path: Option<Box<str>>,
     /// Whether connections to backends are used again.
     pub(crate) keep_alive: bool,
     pub(crate) protocol: BackendProtocol,

@@ -23,6 +23,12 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_RETRIES: u32 = 3;
 /// Maximum size of the headers of one HTTP/2 response, in bytes.
 const MAX_HTTP2_HEADER_BYTES: u32 = 256 * 1024;
+/// How much a backend may send on one HTTP/2 stream before the client has read it. The router holds that in memory.
+const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+/// The largest window of HTTP/2.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// Many clients share a connection. With at most this many, those that stop reading cannot use up its window.
+const MAX_STREAMS: usize = (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES) as usize;
 
 /// Connects within `limit`.
 pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
@@ -52,6 +58,7 @@ pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result
     let stream = TokioIo::new(monitored(dial(address, limit).await?));
     let mut builder = http2::Builder::new(LocalExecutor);
     builder.max_header_list_size(MAX_HTTP2_HEADER_BYTES);
+    builder.initial_stream_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let (sender, mut connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
     let max_streams = Rc::new(Cell::new(connection.current_max_send_streams()));
     let max = Rc::clone(&max_streams);
@@ -59,7 +66,7 @@ pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result
         let driven = std::future::poll_fn(|cx| {
             let end = Pin::new(&mut connection).poll(cx);
             // The backend sends the limit in its first SETTINGS frame and may change it later.
-            max.set(connection.current_max_send_streams());
+            max.set(connection.current_max_send_streams().min(MAX_STREAMS));
             end
         });
         if let Err(err) = driven.await {

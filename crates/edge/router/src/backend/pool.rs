@@ -11,6 +11,10 @@ use super::h2c_pool::H2cPool;
 use super::http1::{Connection, StaleCheck};
 use crate::backend::health::Backend;
 
+/// A request that may not be retried takes no connection that has been idle for longer. App servers close idle connections after
+/// as little as two seconds, and a request that crosses the close is lost.
+const SAFE_IDLE_THRESHOLD: Duration = Duration::from_secs(1);
+
 /// Idle HTTP/1 connections by backend, newest last, and the HTTP/2 connections.
 #[derive(Default)]
 pub(crate) struct Pool {
@@ -38,7 +42,10 @@ impl Pool {
     pub(super) fn take(&self, backend: u64, check: StaleCheck) -> Option<Connection> {
         let mut backends = self.backends.borrow_mut();
         let idle = &mut backends.get_mut(&backend)?.idle;
-        let mut connections = std::iter::from_fn(|| idle.pop_back()).map(|idle| idle.connection);
+        let may_take =
+            |idle: &IdleConnection| check == StaleCheck::Cached || idle.since.elapsed() < SAFE_IDLE_THRESHOLD;
+        let newest = || if may_take(idle.back()?) { idle.pop_back() } else { None };
+        let mut connections = std::iter::from_fn(newest).map(|idle| idle.connection);
         connections.find(|connection| !connection.is_stale(check))
     }
 

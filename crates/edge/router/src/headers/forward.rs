@@ -5,7 +5,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, Entry, HOST, TE, TRANSFER
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{
-    X_FORWARDED_FOR, X_FORWARDED_PORT, X_FORWARDED_PROTO, X_REQUEST_ID, X_REQUEST_START, connection_tokens,
+    X_FORWARDED_FOR, X_FORWARDED_PORT, X_FORWARDED_PROTO, X_REQUEST_ID, X_REQUEST_START, connection_tokens, has_token,
     is_acceptable_request_id, wants_upgrade,
 };
 
@@ -45,7 +45,7 @@ pub(crate) fn rewrite_request(
     fresh_id: impl FnOnce() -> HeaderValue,
 ) -> HeaderValue {
     if headers.keys().any(is_hop_by_hop) {
-        let accepts_trailers = accepts_trailers(headers);
+        let accepts_trailers = has_token(headers, TE, "trailers");
         strip_hop_by_hop(headers);
         if accepts_trailers {
             headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -127,11 +127,6 @@ fn strip_hop_by_hop(headers: &mut HeaderMap) {
     headers.remove(TE);
     headers.remove(TRAILERS);
     headers.remove(TRANSFER_ENCODING);
-}
-
-fn accepts_trailers(headers: &HeaderMap) -> bool {
-    let lines = headers.get_all(TE).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).any(|token| token.trim().eq_ignore_ascii_case("trailers"))
 }
 
 /// Joins `Cookie` headers: HTTP/2 allows several, but backends expect one.

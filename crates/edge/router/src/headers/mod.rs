@@ -8,7 +8,7 @@ pub(crate) use forward::{Forwarded, ForwardedPolicy, fold_cookies, rewrite_reque
 pub(crate) use request_id::is_acceptable as is_acceptable_request_id;
 pub(crate) use trailers::strip_trailers;
 
-use http::header::CONNECTION;
+use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderMap, HeaderName};
 
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -17,15 +17,31 @@ pub(crate) const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwa
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 pub(crate) const X_REQUEST_START: HeaderName = HeaderName::from_static("x-request-start");
 
-/// Tokens of all `Connection` lines, without blanks and empty items.
-pub(crate) fn connection_tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    let lines = headers.get_all(CONNECTION).into_iter().filter_map(|line| line.to_str().ok());
+/// Tokens of all lines of a header, without blanks and empty items.
+fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim).filter(|token| !token.is_empty())
 }
 
+pub(crate) fn connection_tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    tokens(headers, CONNECTION)
+}
+
+fn has_token(headers: &HeaderMap, name: HeaderName, expected: &str) -> bool {
+    tokens(headers, name).any(|token| token.eq_ignore_ascii_case(expected))
+}
+
 /// Whether `Connection` asks for another protocol.
+pub(crate) fn offers_upgrade(headers: &HeaderMap) -> bool {
+    headers.contains_key(CONNECTION) && has_token(headers, CONNECTION, "upgrade")
+}
+
+/// Whether a message asks for an upgrade that the router passes on.
+///
+/// Java's clients offer cleartext HTTP/2 with every request. Some servers then drop the request's body, and if one accepted,
+/// all later requests would bypass the routes and their policies.
 pub(crate) fn wants_upgrade(headers: &HeaderMap) -> bool {
-    headers.contains_key(CONNECTION) && connection_tokens(headers).any(|token| token.eq_ignore_ascii_case("upgrade"))
+    offers_upgrade(headers) && !has_token(headers, UPGRADE, "h2c")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 
 use crate::guard::{MAX_HEADERS, REFUSED_METHOD, Refusal};
-use crate::headers::X_REQUEST_ID;
+use crate::headers::{X_REQUEST_ID, offers_upgrade};
 use crate::http::access_log::{AccessLogEntry, RequestRecord};
 use crate::http::connection_context::ConnectionContext;
 use crate::http::error_page::{HEALTH_PATH, Reason};
@@ -24,7 +24,9 @@ use crate::watchdog::Activity;
 pub(crate) async fn handle_request(context: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
     context.worker.heartbeat.set_activity(Activity::Request);
     let guard = context.connection_state.request();
-    let version = request.version();
+    let (version, is_head) = (request.version(), request.method() == Method::HEAD);
+    // The bytes after such a request are not validated, so no other request may follow.
+    let is_last = offers_upgrade(request.headers());
     let mut response = match decide(context, &request) {
         Decision::Page(reason) => context.local_response(reason, None, &request, guard),
         Decision::PageOfRoute(route, reason) => context.local_response(reason, Some(&route), &request, guard),
@@ -50,12 +52,16 @@ pub(crate) async fn handle_request(context: &ConnectionContext, request: Request
             response
         }
     };
-    if version < Version::HTTP_2 && context.worker.shared.is_draining() && response.status() != 101 {
+    if version < Version::HTTP_2 && (is_last || context.worker.shared.is_draining()) && response.status() != 101 {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     if version == Version::HTTP_2 {
         // Error pages may set this header, which HTTP/2 forbids.
         response.headers_mut().remove(CONNECTION);
+        // Over HTTP/1, hyper omits the body by itself.
+        if is_head {
+            response.body_mut().omit_page();
+        }
     }
     response
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use flynn_http::SHARED_ADDRESS_HEADER;
-use http::header::{ACCEPT, CONNECTION, LOCATION, SET_COOKIE};
+use http::header::{ACCEPT, LOCATION, SET_COOKIE};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -41,7 +41,7 @@ pub(super) async fn relay(
         && wants_upgrade(request.headers());
     let client_upgrade = upgrade.then(|| hyper::upgrade::on(&mut request));
     let log_entry = context.log_entry(route, &request);
-    let pinned = match route.sticky {
+    let pinned = match route.cookie_path.is_some() {
         true => sticky_cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
         false => None,
     };
@@ -51,7 +51,7 @@ pub(super) async fn relay(
     let is_shared = has_shared_address(settings, private_clients, &context.origin, &route.service.name, &head.headers);
     let request_id = rewrite_head(&mut head, context, &incoming, route.protocol);
     let needs_secure_cookie =
-        route.sticky && head.headers.get(X_FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
+        route.cookie_path.is_some() && head.headers.get(X_FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
     // After the rewriting, because a client can name headers in `Connection` to have them removed.
     match is_shared {
         Some(true) => drop(head.headers.insert(SHARED_ADDRESS_HEADER, HeaderValue::from_static("1"))),
@@ -85,11 +85,10 @@ pub(super) async fn relay(
         counted.record_answer(true);
     }
     upload.disable_min_rate();
-    let pinned_to = (route.sticky && pinned != Some(address)).then_some(address);
     *response.version_mut() = Version::HTTP_11;
     rewrite_response(response.headers_mut());
-    if let Some(address) = pinned_to {
-        let cookie = sticky_cookie::set_cookie(&settings.cookie_key.seal(address), needs_secure_cookie);
+    if let Some(path) = route.cookie_path.as_deref().filter(|_| pinned != Some(address)) {
+        let cookie = sticky_cookie::set_cookie(&settings.cookie_key.seal(address), path, needs_secure_cookie);
         response.headers_mut().append(SET_COOKIE, cookie);
     }
     record.status = response.status();
@@ -100,10 +99,6 @@ pub(super) async fn relay(
             open_tunnel(&context.worker, client, backend, record);
         }
         return Response::from_parts(head, ResponseBody::page(bytes::Bytes::new(), guard));
-    }
-    if upgrade {
-        // The bytes after the request were not validated, so no other request may follow.
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let gzip = accepts_gzip.and_then(|is_accepted| Gzip::start(&mut response, is_accepted));
     stream_response(context, response, record, gzip, guard)

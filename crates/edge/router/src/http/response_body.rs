@@ -124,6 +124,13 @@ impl ResponseBody {
         Self { content: Content::Page((!bytes.is_empty()).then_some(bytes)), _guard: guard }
     }
 
+    /// Empties a page of the router. A backend's response stays as it is.
+    pub(super) fn omit_page(&mut self) {
+        if let Content::Page(page) = &mut self.content {
+            *page = None;
+        }
+    }
+
     pub(crate) fn relayed(relayed: RelayedBody, guard: RequestGuard) -> Self {
         Self { content: Content::Relayed(Box::new(relayed)), _guard: guard }
     }

@@ -70,6 +70,28 @@ async fn upgrades_are_sticky_too() {
 }
 
 #[tokio::test]
+async fn two_sticky_routes_of_a_domain_keep_their_own_cookies() {
+    let (web, socket) = (Backend::named("web").await, Backend::named("socket").await);
+    let routes = vec![
+        sticky("example.com", "web"),
+        Route { id: "socket".into(), path: "/socket.io/".into(), ..sticky("example.com", "socket") },
+    ];
+    let rig = Rig::start(routes, vec![members("web", &[web.address]), members("socket", &[socket.address])]).await;
+    let poll = async |cookies: &str| {
+        let request = format!("GET /socket.io/?EIO=4 HTTP/1.1\r\nHost: example.com\r\nCookie: {cookies}\r\n\r\n");
+        rig.client().await.round_trip(request).await.header("set-cookie").map(str::to_owned)
+    };
+
+    let of_web = format!("_backend={}", round_trip(&rig, "").await.1.expect("a cookie"));
+    let line = poll(&of_web).await.expect("another cookie");
+    let (of_socket, attributes) = line.split_once("; ").expect("attributes");
+    assert_eq!(attributes, "Path=/socket.io; HttpOnly");
+
+    // Browsers send the cookie with the longer path first.
+    assert_eq!(poll(&format!("{of_socket}; {of_web}; city=München")).await, None);
+}
+
+#[tokio::test]
 async fn a_foreign_cookie_is_replaced() {
     let backend = Backend::named("1").await;
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &[backend.address])]).await;

@@ -110,6 +110,21 @@ async fn a_connection_that_its_backend_closed_costs_no_request() {
 }
 
 #[tokio::test]
+async fn a_post_avoids_a_connection_that_a_busy_app_may_be_about_to_close() {
+    let backend = Backend::named("b").await;
+    let rig = rig_of(&backend).await;
+    let mut client = rig.client().await;
+    assert_eq!(client.get("example.com", "/").await.text(), "b");
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+
+    // An upgrade has a connection of its own, so the app responds while the first connection stays idle.
+    assert_eq!(rig.client().await.round_trip(crate::upgrades::UPGRADE).await.status, 200);
+    let response = client.round_trip("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 1\r\n\r\nx").await;
+
+    assert_eq!((response.status, backend.connections()), (200, 3));
+}
+
+#[tokio::test]
 async fn connections_are_used_again_unless_the_route_says_otherwise() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;

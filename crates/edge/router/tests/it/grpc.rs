@@ -174,15 +174,17 @@ async fn grpc_passes_from_end_to_end_and_both_ways_at_once() {
 async fn http1_clients_reach_http2_backends() {
     let backend = Http2Backend::new(echo).await;
     let rig = rig_of(&[backend.address]).await;
-    let mut client = rig.client().await;
     for _ in 0..3 {
+        let mut client = rig.client().await;
         let lines = "Transfer-Encoding: chunked\r\nConnection: upgrade\r\nUpgrade: websocket\r\nTE: trailers";
         let head = format!("POST //x?y HTTP/1.1\r\nHost: a.org\r\n{lines}\r\n\r\n");
         let response = client.round_trip(format!("{head}3\r\nabc\r\n0\r\n\r\n")).await;
         assert_eq!((response.status, response.text().as_str(), response.is_complete), (200, "abc", true));
         assert_eq!(response.header("saw"), Some("POST http://a.org//x?y te=trailers false"));
+        assert!(client.is_closed().await, "the router has not validated the bytes after an upgrade request");
     }
-    let response = client.round_trip("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
+    let response =
+        rig.client().await.round_trip("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
     assert_eq!(response.text(), "abc");
     assert_eq!(rig.client().await.round_trip("GET /old HTTP/1.0\r\nHost: a.org\r\n\r\n").await.status, 200);
     assert_eq!((backend.connections(), backend.requests()), (1, 5));
@@ -220,6 +222,31 @@ async fn requests_share_a_connection_until_it_is_full() {
             assert_eq!(client.response(false).await.status, 200);
         }
     }
+}
+
+#[tokio::test]
+async fn paused_downloads_do_not_stop_the_others_on_their_connection() {
+    // More than the kernel buffers for a client that does not read.
+    const SIZE: usize = 16 << 20;
+    let file = Bytes::from(vec![0; SIZE]);
+    let backend = Http2Backend::new(move |_request, mut response: Responder| {
+        let head = Response::builder().header("content-length", SIZE).body(()).expect("a response");
+        let _ = response.send_response(head, false).and_then(|mut body| body.send_data(file.clone(), true));
+        std::future::ready(())
+    })
+    .await;
+    let rig = rig_of(&[backend.address]).await;
+
+    let mut paused = Vec::new();
+    for _ in 0..6 {
+        let mut client = rig.client().await;
+        client.send("GET / HTTP/1.1\r\nHost: a.org\r\n\r\n").await;
+        assert_eq!(client.head().await.status, 200);
+        paused.push(client);
+    }
+
+    assert_eq!(rig.client().await.get("a.org", "/").await.body.len(), SIZE);
+    assert_eq!(backend.connections(), 1);
 }
 
 #[tokio::test]

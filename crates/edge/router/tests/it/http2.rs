@@ -306,6 +306,22 @@ async fn nothing_is_smuggled_from_http2_to_http1() {
 }
 
 #[tokio::test]
+async fn a_head_request_gets_an_error_page_without_its_body() {
+    let (authority, _backend, rig) = rig_with(Limits::default()).await;
+    let mut client = Http2::connect(&rig, &authority).await;
+    let fields = [(":method", "HEAD"), (":scheme", "https"), (":authority", "unknown.org"), (":path", "/")];
+    client.send(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&fields))).await;
+
+    let response = loop {
+        let frame = client.next().await.expect("a response");
+        if frame.stream == 1 {
+            break frame;
+        }
+    };
+    assert_eq!((response.kind, status_of(&response.payload), response.flags & END_STREAM), (HEADERS, 404, END_STREAM));
+}
+
+#[tokio::test]
 async fn http2_opens_no_tunnels() {
     let (authority, backend, rig) = rig_with(Limits::default()).await;
     let plain = [(":method", "CONNECT"), (":authority", "a.org")];

@@ -137,3 +137,18 @@ async fn an_upgrade_tries_all_backends() {
     client.send(UPGRADE).await;
     assert_eq!(client.head().await.status, 101);
 }
+
+#[tokio::test]
+async fn a_java_client_that_offers_http2_sends_an_ordinary_request() {
+    let backend = Backend::named("b").await;
+    let rig = rig_of(&backend).await;
+    let mut client = rig.client().await;
+
+    let offer = "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__";
+    let request = format!("POST / HTTP/1.1\r\nHost: example.com\r\n{offer}\r\nContent-Length: 2\r\n\r\n{{}}");
+    let response = client.round_trip(request).await;
+
+    assert_eq!((response.status, response.header("connection")), (200, Some("close")));
+    let received = backend.last();
+    assert_eq!(["connection", "upgrade", "http2-settings"].map(|name| received.header(name)), [""; 3]);
+}
