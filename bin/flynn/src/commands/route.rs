@@ -2,6 +2,7 @@
 
 pub(super) mod certificate;
 mod domain;
+mod open_paths;
 mod options;
 
 use std::io::IsTerminal as _;
@@ -214,6 +215,7 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
     let created = controller
         .create_route_with_policy(app, &request_body(&route, &[("drain_backends", drains)])?, Some(&policy))
         .await?;
+    open_paths::warn(&controller, app, &created).await;
     output::print_line(&format!("http/{}", created.id))
 }
 
@@ -324,6 +326,9 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
     let changed = controller.update_route(app, kind, &id, &request_body(&route, &more)?).await?;
     if !route.tls_cert.is_empty() && !changed.managed_certificate_domain.is_empty() {
         output::message("The route still serves its automatic certificate. To serve yours, add --no-auto-tls.");
+    }
+    if policy != before || arguments.has("--path") {
+        open_paths::warn(&controller, app, &changed).await;
     }
     if kind == "tcp" { print_tcp(&changed) } else { output::print_line(&format!("updated http/{}", changed.id)) }
 }

@@ -127,3 +127,23 @@ async fn routes_on_additional_ports() {
     assert_eq!(stored(&rig, id.trim_end()).await["port"], json!(8080));
     assert!(rig.flynn(&["-a", "shop", "route"]).await.data().contains("http:port.org:8080 "));
 }
+
+#[tokio::test]
+async fn a_developer_learns_which_paths_of_a_private_domain_stay_open() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    let route = async |line: &str| {
+        let words: Vec<_> = ["-a", "shop", "route"].into_iter().chain(line.split(' ')).collect();
+        let output = rig.flynn(&words).await;
+        assert_eq!(output.status, 0, "{}", output.stderr);
+        output.stderr
+    };
+
+    route("add http example.org").await;
+    assert_eq!(route("add http example.org/api/").await, "");
+    let warning = route("update example.org/ --basic-auth ann:secret").await;
+    assert!(warning.starts_with("example.org/api/ is open to everybody"), "{warning}");
+    let warning = route("add http example.org/docs/").await;
+    assert!(warning.starts_with("example.org/docs/ is open to everybody") && !warning.contains("/api/"), "{warning}");
+    assert_eq!(route("add http example.org/admin/ --allow 192.0.2.7").await, "");
+}
