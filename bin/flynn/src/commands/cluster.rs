@@ -67,11 +67,11 @@ Manage the clusters configured in ~/.flynnrc
 
 `flynn-host bootstrap` ends with the `flynn cluster add` line of its cluster, and `flynn-host
 cli-add-command` prints it again. `update-pin` trusts the certificate that the cluster has now.
-`log-sink` sends the logs of all apps to a syslog server as well. `backup` writes all apps,
-databases, volumes and code into a file, which appears when it is complete. `restore` brings those
-apps into this cluster, with their data: it says which apps it will replace, and asks. All others
-stay, and so do the cluster's own domain and keys. With `--check` it only checks the file, and says
-how new hosts become the old cluster.
+`log-sink` sends the logs of all apps to a syslog server as well, with the prefix before each line.
+`backup` writes all apps, databases, volumes and code into a file, which appears when it is
+complete. `restore` brings those apps into this cluster, with their data: it says which apps it will
+replace, and asks. All others stay, and so do the cluster's own domain and keys. With `--check` it
+only checks the file, and says how new hosts become the old cluster.
 
 `build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
 `scale-out` replicates the database and the platform of a single host that two others have joined.

@@ -87,6 +87,12 @@ async fn log_sinks_are_listed_made_and_removed() {
     assert_eq!(config, json!({ "url": url, "template": "x", "use_ids": true, "format": "rfc6587" }));
     flynn(&["add", "syslog", "http://x"]).await.assert_eq(1, "", "Invalid syslog protocol: http\n");
     flynn(&["add", "syslog", "--format", "x", "syslog://x"]).await.assert_eq(1, "", "Invalid syslog format: x\n");
+    for (url, prefix, part) in
+        [("syslog://x:51400x", "", "URL"), ("syslog://", "", "URL"), ("syslog://x", "{{.ID", "prefix")]
+    {
+        let refused = flynn(&["add", "syslog", url, prefix]).await;
+        assert!(refused.stderr.starts_with(&format!("Invalid syslog {part}: ")), "{}", refused.stderr);
+    }
     flynn(&["remove", &id]).await.assert_eq(0, "", "Deleted sink UUID.\n");
     assert_eq!(flynn(&[]).await.data(), "ID  KIND  CONFIG\n");
 }

@@ -200,6 +200,10 @@ impl Client {
         self.http.get_json("/sinks").await
     }
 
+    pub async fn sink_statuses(&self) -> Result<Vec<crate::sink_state::SinkStatus>, ClientError> {
+        self.http.get_json("/sinks").await
+    }
+
     pub async fn add_sink(&self, sink: &SinkInfo) -> Result<(), ClientError> {
         self.http.put_json(Method::PUT, &format!("/sinks/{}", path_segment(&sink.id)), sink).await
     }

@@ -13,8 +13,10 @@ mod backups;
 mod client;
 mod downloads;
 mod run_attached;
+mod sink_state;
 
 pub use attach::{AttachError, AttachReceiver, AttachSender};
 pub use client::Client;
 pub use downloads::download_on_all;
 pub use flynn_http_client::ClientError;
+pub use sink_state::{SinkState, SinkStatus};

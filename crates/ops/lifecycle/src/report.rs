@@ -5,6 +5,7 @@ mod metrics;
 mod records;
 mod render;
 mod servers;
+mod sinks;
 mod tasks;
 
 use chrono::{DateTime, Utc};
@@ -71,19 +72,20 @@ struct CertificateRow {
 impl Lifecycle {
     /// Fails only without discoverd. Other parts that do not respond become warnings.
     pub async fn report(&self) -> Result<Report, LifecycleError> {
-        let hosts = self.cluster.hosts().await?.into_iter().map(Self::host_row);
+        let registered = self.cluster.hosts().await?;
         let records = async {
             tokio::time::timeout(QUERY_TIMEOUT, Records::read(self.cluster.controller().await.ok()?)).await.ok()?
         };
         let database = Database::observe(&self.cluster.discoverd, POSTGRES, POSTGRES);
-        let (hosts, database, health, records, usages, releases, tasks) = tokio::join!(
-            join_all(hosts),
+        let (hosts, database, health, records, usages, releases, tasks, sinks) = tokio::join!(
+            join_all(registered.iter().map(Self::host_row)),
             database,
             self.cluster.check_health(),
             records,
             self.usages(),
             self.cluster.releases(),
-            tasks::read(&self.cluster.discoverd)
+            tasks::read(&self.cluster.discoverd),
+            sinks::warnings(&registered)
         );
 
         let mut report = Report { healthy: health.is_ok(), ..Report::default() };
@@ -138,7 +140,8 @@ impl Lifecycle {
         }
         report.add_tasks(tasks, Utc::now());
 
-        // Only a host may ask for the releases, so the status page does without them.
+        // Only a host may ask for the sinks and the releases, so the status page does without them.
+        report.warnings.extend(sinks);
         report.release_signed_until = releases?.into_values().flatten().filter_map(|host| host.signed_until).max();
         report.warn_of_release(Utc::now());
         Ok(report)
@@ -167,7 +170,7 @@ impl Lifecycle {
         tokio::time::timeout(QUERY_TIMEOUT, primary.usages()).await.ok()?.ok()
     }
 
-    async fn host_row(host: Host) -> HostRow {
+    async fn host_row(host: &Host) -> HostRow {
         let id = host.id.to_string();
         let status = tokio::time::timeout(QUERY_TIMEOUT, host.client.status()).await;
         let status = status.ok().and_then(Result::ok);

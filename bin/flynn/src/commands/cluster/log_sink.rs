@@ -1,5 +1,6 @@
 //! `flynn cluster log-sink`
 
+use flynn_template::{Scope, Template};
 use flynn_types::controller::Sink;
 use flynn_types::host::SyslogConfig;
 
@@ -49,6 +50,14 @@ fn syslog(arguments: &Arguments) -> Result<Sink, Failure> {
         return Err(Failure::new(format!("Invalid syslog protocol: {scheme}"))
             .hint("the URL begins with syslog:// or syslog+tls://"));
     }
+    let parsed = url::Url::parse(url).map_err(|err| Failure::new(format!("Invalid syslog URL: {err}")))?;
+    if parsed.host_str().is_none_or(str::is_empty) {
+        return Err(Failure::new("Invalid syslog URL: it names no host"));
+    }
+
+    let prefix = arguments.value("<prefix>").unwrap_or_default();
+    Template::parse(prefix, &Scope::new()).map_err(|err| Failure::new(format!("Invalid syslog prefix: {err}")))?;
+
     let format = arguments.value("--format").unwrap_or(FORMATS[0]);
     if !FORMATS.contains(&format) {
         return Err(Failure::new(format!("Invalid syslog format: {format}"))
@@ -56,7 +65,7 @@ fn syslog(arguments: &Arguments) -> Result<Sink, Failure> {
     }
     let config = SyslogConfig {
         url: url.to_owned(),
-        template: arguments.value("<prefix>").unwrap_or_default().to_owned(),
+        template: prefix.to_owned(),
         use_ids: arguments.has("--use-ids"),
         insecure: arguments.has("--insecure"),
         format: format.to_owned(),

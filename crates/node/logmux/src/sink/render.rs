@@ -13,6 +13,11 @@ use crate::mux::Core;
 
 /// The most processes whose names and prefixes are cached.
 const CACHE_SIZE: usize = 1000;
+/// RFC 5425 recommends that receivers accept this much. At a longer message, Loki's receiver closes the connection, and so
+/// loses the messages behind it.
+const MAX_MESSAGE_BYTES: usize = 8192;
+/// Even after a very long prefix, a message has room for this much of its line.
+const MIN_PART_BYTES: usize = 1024;
 
 pub(super) struct Renderer {
     core: Weak<Core>,
@@ -73,8 +78,23 @@ impl Renderer {
         if prefixed || !message.text.is_empty() {
             text.push(b' ');
         }
-        text.extend_from_slice(message.text);
-        write_framed(config, &fields.prefix, &text, out);
+
+        let header_bytes = text.len();
+        let room = match config.transport {
+            Transport::Udp => usize::MAX,
+            _ => MAX_MESSAGE_BYTES.saturating_sub(header_bytes).max(MIN_PART_BYTES),
+        };
+        let mut rest = message.text;
+        loop {
+            let part;
+            (part, rest) = rest.split_at(end_of_part(rest, room));
+            text.truncate(header_bytes);
+            text.extend_from_slice(part);
+            write_framed(config, &fields.prefix, &text, out);
+            if rest.is_empty() {
+                return;
+            }
+        }
     }
 
     /// Appends a notice for the log aggregator's readers of how many messages are missing before `next`. Other sinks
@@ -90,6 +110,15 @@ impl Renderer {
             out,
         );
     }
+}
+
+/// Returns how many bytes of a text fit into `room`, without cutting a UTF-8 character.
+fn end_of_part(text: &[u8], room: usize) -> usize {
+    if text.len() <= room {
+        return text.len();
+    }
+    let is_continuation = |at: &usize| text[*at] & 0b1100_0000 == 0b1000_0000;
+    (room - 3..=room).rev().find(|at| !is_continuation(at)).unwrap_or(room)
 }
 
 fn process_fields(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &str) -> ProcessFields {

@@ -5,13 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_http::AnyCertificate;
+use flynn_tcp::MonitoredStream;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use tokio_rustls::TlsConnector;
 
 use super::config::{Syslog, Target, Transport};
+
+/// Probes at this interval keep firewalls and load balancers from dropping a quiet connection, which would lose the next lines.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Lines that are written to a dead receiver are lost, so its connection ends after this time.
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -31,17 +38,14 @@ pub(super) struct EncodedBatch {
 
 pub(super) async fn connect(target: &Target) -> io::Result<SinkConnection> {
     let Syslog { transport, host, port, .. } = match target {
-        Target::Aggregator { addr } => {
-            let stream = TcpStream::connect(addr.as_str()).await?;
-            return Ok(over_stream(stream));
-        }
+        Target::Aggregator { addr } => return Ok(over_stream(connect_tcp(addr.as_str()).await?)),
         Target::Syslog(config) => config,
     };
     let host = host.as_str();
     match transport {
-        Transport::Tcp => Ok(over_stream(TcpStream::connect((host, *port)).await?)),
+        Transport::Tcp => Ok(over_stream(connect_tcp((host, *port)).await?)),
         Transport::Tls { verify } => {
-            let stream = TcpStream::connect((host, *port)).await?;
+            let stream = connect_tcp((host, *port)).await?;
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
             let tls = TlsConnector::from(tls_config(*verify)?).connect(name, stream).await?;
             Ok(over_stream(tls))
@@ -55,6 +59,13 @@ pub(super) async fn connect(target: &Target) -> io::Result<SinkConnection> {
             Ok(SinkConnection::Datagrams(socket))
         }
     }
+}
+
+async fn connect_tcp(address: impl ToSocketAddrs) -> io::Result<MonitoredStream> {
+    let stream = TcpStream::connect(address).await?;
+    let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL).with_interval(KEEP_ALIVE_INTERVAL);
+    SockRef::from(&stream).set_tcp_keepalive(&keep_alive)?;
+    Ok(MonitoredStream::new(stream, ACKNOWLEDGEMENT_TIMEOUT))
 }
 
 fn over_stream(stream: impl Stream + 'static) -> SinkConnection {

@@ -95,6 +95,23 @@ async fn every_syslog_option_shapes_the_message() {
 }
 
 #[tokio::test]
+async fn a_long_line_arrives_whole_in_messages_that_every_receiver_accepts() {
+    let host = Host::new();
+    let mux = host.mux().await;
+    let server = Server::tcp((Ipv4Addr::LOCALHOST, 0).into()).await;
+    mux.add_sink(syslog("loki", &format!(r#"{{"url":"syslog://{}"}}"#, server.addr))).await.unwrap();
+
+    let mut job = Job::start(&host, &mux, "host1-a");
+    let line = "€".repeat(3000);
+    job.log(&line);
+    job.log("end");
+
+    let messages = octet_frames(wait_for_text(&server, " - end").await.as_bytes());
+    assert!(messages.iter().all(|message| message.len() <= 8192 && message.starts_with("<190>1 ")));
+    assert_eq!(messages.iter().map(|message| last_word(message)).collect::<String>(), line + "end");
+}
+
+#[tokio::test]
 async fn datagrams_and_encrypted_connections_carry_messages() {
     let host = Host::new();
     let mux = host.mux().await;
