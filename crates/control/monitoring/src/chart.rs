@@ -43,7 +43,7 @@ impl Axis {
             .map(|minutes| minutes * 60)
             .into_iter()
             .find(|step| *step >= min_step.max(finest))
-            .unwrap_or(DAY);
+            .unwrap_or((min_step + DAY - 1) / DAY * DAY);
         let count = ((until - since + step - 1) / step).min(points);
         Ok(Self { measured_until: now - now % SAMPLE_SECONDS, ..Self::ending_at(until, step, count) })
     }
@@ -180,6 +180,15 @@ mod tests {
             assert_eq!((axis.step, axis.times().count()), (step, count), "{ago}");
         }
         assert!(axis(40 * DAY, DAY).is_err() && axis(-10, 60).is_err());
+    }
+
+    #[test]
+    fn few_points_still_cover_the_whole_range() {
+        for (days, points, step) in [(30, 15, 2 * DAY), (7, 3, 3 * DAY)] {
+            let since = chrono::DateTime::from_timestamp(NOW - days * DAY, 0).map(Into::into);
+            let axis = Axis::of(&MetricsQuery { since, until: None, points: Some(points) }, NOW).unwrap();
+            assert_eq!((axis.step, axis.times().count()), (step, points as usize), "{days}");
+        }
     }
 
     #[test]
