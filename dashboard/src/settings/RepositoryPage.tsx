@@ -70,7 +70,10 @@ function Connect({ repository }: { repository: Repository | undefined }) {
       label={repository ? "Edit" : "Connect repository"}
       disabledReason={whyNot(app, "deploy")}
       title="Connect a repository"
-      description="Everybody who can push to this branch can then deploy the app."
+      description={
+        "Everybody who can push to this branch can then deploy the app." +
+        (repository ? " Changing the address deletes the app's previews." : "")
+      }
       submitLabel="Connect"
       command={(value) => flynnApp(app, "repository", "connect", value("url"), "--branch", value("branch"))}
       run={(value) =>

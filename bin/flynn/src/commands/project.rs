@@ -33,14 +33,16 @@ List and manage projects, which `flynn apply` creates
 `env` prints the project's variables, with its generated secrets. `export` prints a flynn.toml for
 what runs today, also for an app without a project. `wait` follows the newest apply, and `cancel`
 undoes a running one. After `follow`, each push to a branch applies its file.
+Following again keeps the branch and the files, unless you name others. Another address deletes the
+project's previews.
 
 Without a name, the commands take your only project, or that of the app in `-a`. All but `cancel`
 also take the project that is named like this folder.
 
 Options:
   --json             as JSON
-  --branch=<branch>  the default is main
-  -f, --file=<file>  a path in the repository; the default is flynn.toml or compose.yaml
+  --branch=<branch>  at first, the default is main
+  -f, --file=<file>  a path in the repository; at first, the default is flynn.toml or compose.yaml
   --keep-apps        the apps stay, but no longer reach each other
   -y, --yes          do not ask
 ";
@@ -199,11 +201,17 @@ async fn cancel(controller: &Client, operation: &Operation) -> Result<(), Failur
 }
 
 async fn follow(controller: &Client, path: &str, arguments: &Arguments) -> Result<(), Failure> {
-    let settings = serde_json::json!({
+    // An option that is not given keeps its earlier value.
+    let earlier = get::<Project>(controller, path).await?.branch.unwrap_or_default();
+    let mut settings = serde_json::json!({
         "url": arguments.value("<url>"),
-        "branch": arguments.value("--branch"),
+        "branch": arguments.value("--branch").unwrap_or(&earlier.branch),
         "files": arguments.values("--file"),
     });
+    if arguments.values("--file").is_empty() {
+        settings["files"] = earlier.files.into();
+    }
+
     let Branch { deploy_key, webhook_url, webhook_secret, .. } =
         send(controller, Method::PUT, &format!("{path}/branch"), &settings).await?;
 

@@ -16,13 +16,15 @@ pub(super) const HELP: &str = "usage: flynn repository [--json]
 Deploy each push to a branch at GitHub, GitLab, Gitea or Forgejo
 
 `connect` prints a deploy key and a webhook to add to the repository. A private repository needs
-its SSH address. Connecting again keeps the key and the webhook, and shows the secret again.
+its SSH address. Connecting again keeps the key, the webhook and the branch, and shows the secret
+again. It also keeps the keys of --known-hosts; an empty file clears them. Another address clears
+them too, and deletes the app's previews.
 
-Without --known-hosts, the cluster remembers the SSH key that a server shows at the first fetch, and
+Without such keys, the cluster remembers the SSH key that a server shows at the first fetch, and
 refuses any other. `flynn repository` shows its fingerprint. `forget-hosts` accepts a new key.
 
 Options:
-  --branch=<branch>     the default is main
+  --branch=<branch>     at first, the default is main
   --known-hosts=<file>  the server's SSH keys, from ssh-keyscan
   --json                as JSON
 ";
@@ -31,7 +33,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let (app, controller) = (context.app()?, context.controller().await?);
     let repository = match arguments.command()[..] {
         ["connect"] => {
-            let connected = controller.connect_repository(app, &settings(arguments)?).await?;
+            let earlier = controller.repository(app).await?;
+            let connected = controller.connect_repository(app, &settings(arguments, earlier)?).await?;
             output::message("Add the deploy key and the webhook to the repository. `flynn deploy git` deploys it now.");
             Some(connected)
         }
@@ -70,10 +73,15 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
-fn settings(arguments: &Arguments) -> Result<RepositorySettings, Failure> {
-    let [url, branch] = ["<url>", "--branch"].map(|name| arguments.value(name).unwrap_or_default().to_owned());
+/// An option that is not given keeps its earlier value.
+fn settings(arguments: &Arguments, earlier: Option<Repository>) -> Result<RepositorySettings, Failure> {
+    let earlier = earlier.unwrap_or_default();
+    let url = arguments.value("<url>").unwrap_or_default().trim().to_owned();
+    let branch = arguments.value("--branch").map_or(earlier.branch, str::to_owned);
     let known_hosts = match arguments.value("--known-hosts") {
         Some(path) => text_file::read(path).map_err(|err| Failure::new(format!("cannot read {path}: {err}")))?,
+        None if url == earlier.url => earlier.known_hosts,
+        // The keys of another server would make each fetch fail.
         None => String::new(),
     };
     Ok(RepositorySettings { url, branch, known_hosts })

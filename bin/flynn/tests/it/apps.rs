@@ -120,3 +120,23 @@ async fn metadata_updates_preserve_other_keys() {
     flynn(&["deployment", "timeout", "150"]).await.assert_eq(0, "", "");
     flynn(&["deployment", "timeout"]).await.assert_eq(0, "150\n", "");
 }
+
+#[tokio::test]
+async fn connecting_a_repository_again_keeps_the_branch_and_the_host_keys() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    let folder = tempfile::tempdir().unwrap();
+    let keys = folder.path().join("known_hosts").display().to_string();
+    std::fs::write(&keys, "example.org ssh-ed25519 AAAA\n").unwrap();
+    let connect = async |words: &[&str]| {
+        let output = rig.flynn(&[&["-a", "shop", "repository", "connect"], words].concat()).await;
+        assert_eq!(output.status, 0, "{}", output.stderr);
+        let stored = rig.get("/apps/shop/repository").await;
+        ["branch", "known_hosts"].map(|name| stored[name].as_str().unwrap_or_default().to_owned())
+    };
+
+    let first = connect(&["--branch", "production", "--known-hosts", &keys, "git@example.org:me/shop.git"]).await;
+    assert_eq!(first, ["production", "example.org ssh-ed25519 AAAA\n"]);
+    assert_eq!(connect(&["git@example.org:me/shop.git"]).await, first);
+    assert_eq!(connect(&["git@example.net:me/shop.git"]).await, ["production", ""]);
+}

@@ -26,8 +26,14 @@ const FULL_DEPTH: &str = "--depth=2147483647";
 const REMOTE_PREFIXES: [&str; 5] = ["https://", "http://", "ssh://", "git://", "git@"];
 
 /// git prints one of these when a server asks for credentials, or refuses them.
-const REFUSALS: [&str; 4] =
-    ["could not read Username", "could not read Password", "Authentication failed", "Permission denied (publickey"];
+const REFUSALS: [&str; 5] = [
+    "could not read Username",
+    "could not read Password",
+    "Authentication failed",
+    "Permission denied (publickey",
+    // GitHub's answer to the deploy key of another repository.
+    "Repository not found",
+];
 
 /// The SSH credentials and proxy settings for fetching repositories. Not `Debug`, because it holds the exposed key.
 #[derive(Clone, Copy)]

@@ -30,7 +30,7 @@ const STATIC: &[(&str, &str)] = example!("static": "index.html", "style.css");
 const PRIVATE_REPOSITORY_ADVICE: &str = "connect a private repository by its SSH address, as in \
     `flynn repository connect git@github.com:me/shop.git`, add the deploy key to the repository, and run `flynn deploy git`";
 const PRIVATE_SUBMODULE_ADVICE: &str = "give a private submodule its SSH address in .gitmodules, and let that repository \
-    accept the deploy key that `flynn repository` shows";
+    accept the deploy key that `flynn repository` shows; at GitHub, give that key to an account that can read both repositories";
 
 /// The controller has checked the source's location and branch.
 pub(super) async fn request(
