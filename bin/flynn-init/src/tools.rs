@@ -2,17 +2,21 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
 pub(crate) fn pack(path: &Path) -> io::Result<()> {
-    flynn_file_copy::pack(path, io::BufWriter::new(raw_stdout()?))
+    flynn_file_copy::pack(path, io::BufWriter::new(raw_stdout()?)).and_then(print_warnings)
 }
 
 pub(crate) fn unpack(path: &Path, name: &OsStr) -> io::Result<()> {
-    flynn_file_copy::unpack(io::stdin().lock(), path, name)
+    flynn_file_copy::unpack(io::stdin().lock(), path, name).and_then(print_warnings)
+}
+
+fn print_warnings(warnings: Vec<String>) -> io::Result<()> {
+    warnings.into_iter().try_for_each(|warning| writeln!(io::stderr(), "Warning: {warning}."))
 }
 
 /// Joins standard input and output with a TCP connection, until the server closes it.

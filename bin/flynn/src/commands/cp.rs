@@ -11,7 +11,7 @@ use flynn_types::init::INIT_PATH;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
-use crate::{attach, jobs};
+use crate::{attach, jobs, output};
 
 pub(super) const HELP: &str = "usage: flynn cp <source> <destination>
 
@@ -69,10 +69,14 @@ async fn upload(controller: &Client, app: &str, job: &str, path: &str, local: Pa
     let args = [INIT_PATH, "unpack", path, &name_of(&local)].map(str::to_owned).into();
     let received = attach::exec(controller, app, &job.id, args, Some((Box::new(reader), Box::new(io::sink())))).await;
     // The thread may be waiting for a job that has stopped reading.
-    if packing.is_finished() { result_of(packing, &local).and(received) } else { received }
+    if received.is_ok() || packing.is_finished() { result_of(packing, &local).and(received) } else { received }
 }
 
-fn result_of(thread: JoinHandle<io::Result<()>>, local: &Path) -> Result<(), Failure> {
+fn result_of(thread: JoinHandle<io::Result<Vec<String>>>, local: &Path) -> Result<(), Failure> {
     let result = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    result.map_err(|err| Failure::new(format!("{}: {}", local.display(), with_causes(&err))))
+    let warnings = result.map_err(|err| Failure::new(format!("{}: {}", local.display(), with_causes(&err))))?;
+    for warning in warnings {
+        output::message(&format!("Warning: {warning}."));
+    }
+    Ok(())
 }

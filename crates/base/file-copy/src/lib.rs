@@ -5,6 +5,8 @@
 
 #![forbid(unsafe_code)]
 
+mod live_tree;
+
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -15,29 +17,38 @@ const ROOT: &str = "content";
 /// The last entry, because a tar stream that ends between two entries looks complete.
 const END: &str = "end";
 
-/// Writes `path` to a stream. Symbolic links inside of a directory stay links.
-pub fn pack(path: &Path, to: impl Write) -> io::Result<()> {
-    pack_without_following(&path.canonicalize()?, to)
+/// Writes `path` to a stream, and returns warnings. Symbolic links inside of a directory stay links.
+pub fn pack(path: &Path, to: impl Write) -> io::Result<Vec<String>> {
+    let path = path.canonicalize()?;
+    let mut warnings = pack_without_following(&path, to)?;
+    if let Some(log) = sqlite_log(&path) {
+        warnings.push(format!("the copy may lack the database's newest changes, which are in {}", log.display()));
+    }
+    Ok(warnings)
 }
 
-fn pack_without_following(path: &Path, to: impl Write) -> io::Result<()> {
+fn pack_without_following(path: &Path, to: impl Write) -> io::Result<Vec<String>> {
     let mut archive = tar::Builder::new(to);
     archive.follow_symlinks(false);
-    if is_directory(path) {
-        archive.append_dir_all(ROOT, path)?;
-    } else {
-        archive.append_path_with_name(path, ROOT)?;
-    }
+    let warnings = live_tree::append(&mut archive, path, Path::new(ROOT))?;
 
     let mut end = tar::Header::new_gnu();
     end.set_size(0);
     end.set_mode(0o600);
     archive.append_data(&mut end, END, io::empty())?;
-    archive.into_inner()?.flush()
+    archive.into_inner()?.flush()?;
+    Ok(warnings)
 }
 
-/// Reads a stream of [`pack`] into `destination`, or into `destination/name` if that is an existing directory.
-pub fn unpack(from: impl Read, destination: &Path, name: &OsStr) -> io::Result<()> {
+/// Returns the write-ahead log that SQLite keeps beside a database while that is open, and after a crash.
+fn sqlite_log(database: &Path) -> Option<PathBuf> {
+    let mut log = database.as_os_str().to_owned();
+    log.push("-wal");
+    Some(PathBuf::from(log)).filter(|log| database.is_file() && log.is_file())
+}
+
+/// Reads a stream of [`pack`] into `destination`, or into `destination/name` if that is an existing directory. Returns warnings.
+pub fn unpack(from: impl Read, destination: &Path, name: &OsStr) -> io::Result<Vec<String>> {
     let destination = std::path::absolute(destination)?;
     let (parent, target) = match destination.parent() {
         Some(parent) if !destination.is_dir() => (parent, destination.clone()),
@@ -46,7 +57,10 @@ pub fn unpack(from: impl Read, destination: &Path, name: &OsStr) -> io::Result<(
 
     // An existing target may be a volume, whose parent has less room or belongs to another user.
     let staging = stage(from, if is_directory(&target) { &target } else { parent })?;
-    merge(staging.path().join(ROOT), target)
+    merge(staging.path().join(ROOT), target.clone())?;
+
+    let advice = "unless it came with this database, stop the program that uses it, delete it, and copy again";
+    Ok(sqlite_log(&target).map(|log| format!("{} can corrupt the copy: {advice}", log.display())).into_iter().collect())
 }
 
 /// Reads a whole stream into a temporary directory below `parent`.
@@ -111,6 +125,81 @@ mod tests {
         }
         unpack(&stream[..], &target, "new".as_ref()).unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"new");
+    }
+
+    /// Changes the files that are being packed, once the stream is in the middle of the one named `busy`.
+    struct BusyApp<F> {
+        stream: Vec<u8>,
+        change: Option<F>,
+    }
+
+    impl<F: FnOnce()> Write for BusyApp<F> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            if let Some(change) = self.change.take_if(|_| bytes.starts_with(b"content/busy")) {
+                change();
+            }
+            self.stream.write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_folder_is_copied_while_its_app_runs() {
+        for (new_text, copied, warning_count) in [("a longer text", "a lon", 3), ("ab", "ab\0\0\0", 4)] {
+            let dir = tempfile::tempdir().unwrap();
+            let at = |name: &str| dir.path().join(name);
+            fs::create_dir(at("data")).unwrap();
+            for name in ["data/busy", "data/journal", "data/photo"] {
+                fs::write(at(name), "first").unwrap();
+            }
+            let _socket = std::os::unix::net::UnixListener::bind(at("data/app.sock")).unwrap();
+            assert!(std::process::Command::new("mkfifo").arg(at("data/control")).status().unwrap().success());
+
+            let change = || {
+                fs::write(at("data/busy"), new_text).unwrap();
+                fs::remove_file(at("data/journal")).unwrap();
+            };
+            let mut app = BusyApp { stream: Vec::new(), change: Some(change) };
+            let warnings = pack(&at("data"), &mut app).unwrap();
+            unpack(&app.stream[..], &at("copy"), "data".as_ref()).unwrap();
+
+            assert_eq!(
+                ["copy/busy", "copy/photo"].map(|name| fs::read_to_string(at(name)).unwrap()),
+                [copied, "first"]
+            );
+            assert_eq!(warnings.len(), warning_count, "{warnings:?}");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_holes_of_a_sparse_file_are_not_sent() {
+        let dir = tempfile::tempdir().unwrap();
+        let (source, target) = (dir.path().join("map"), dir.path().join("copy"));
+        fs::File::create(&source).unwrap().set_len(100 << 20).unwrap();
+
+        let mut stream = Vec::new();
+        pack(&source, &mut stream).unwrap();
+        unpack(&stream[..], &target, "map".as_ref()).unwrap();
+
+        assert!(stream.len() < 1 << 20 && target.metadata().unwrap().len() == 100 << 20);
+    }
+
+    #[test]
+    fn copying_an_open_sqlite_database_gives_a_warning_on_each_side() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a.db", "a.db-wal", "b.db-wal"] {
+            fs::write(dir.path().join(name), name).unwrap();
+        }
+
+        let mut stream = Vec::new();
+        assert!(pack(&dir.path().join("a.db"), &mut stream).unwrap()[0].contains("a.db-wal"));
+        assert!(unpack(&stream[..], &dir.path().join("b.db"), "a.db".as_ref()).unwrap()[0].contains("b.db-wal"));
+        assert!(unpack(&stream[..], &dir.path().join("c.db"), "a.db".as_ref()).unwrap().is_empty());
     }
 
     #[cfg(unix)]
