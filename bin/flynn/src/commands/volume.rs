@@ -1,6 +1,7 @@
 //! `flynn volume`
 
 mod changes;
+mod from_backup;
 
 use chrono::Utc;
 use flynn_controller_client::Client;
@@ -85,6 +86,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["resize"] => changes::resize(&controller, app, arguments).await,
         ["remove"] => changes::remove(&controller, app, arguments).await,
         ["attach"] => changes::attach(&controller, app, id, arguments.value("<job>")).await,
+        ["restore"] if arguments.has("--backup") => from_backup::restore(&controller, app, arguments).await,
         ["restore"] => changes::restore(&controller, app, arguments).await,
         ["delete"] => changes::delete(&controller, app, id, arguments.has("--yes")).await,
         ["snapshot"] => {

@@ -144,7 +144,7 @@ pub async fn plan(api: &ApiState, app: &str, mut new: NewJob) -> Result<JobPlan>
         return Err(invalid("artifacts", "name an artifact that does not exist"));
     }
     let shared_volumes = match new.meta.get(SHARES_VOLUMES) {
-        Some(reference) => shared_volumes(&mut sql, &app, reference).await?,
+        Some(reference) => without_removed(shared_volumes(&mut sql, &app, reference).await?, &release),
         None => Vec::new(),
     };
     Ok(JobPlan { app, release, artifacts, new, shared_volumes })
@@ -160,6 +160,16 @@ async fn shared_volumes(sql: &mut sqlx::PgConnection, app: &App, reference: &str
     };
     volumes.retain(|volume| volume.host_id == newest);
     Ok(volumes)
+}
+
+/// Omits the volumes that their job no longer mounts, because they would hide files that it sees. If it mounts none, all stay.
+fn without_removed(volumes: Vec<Volume>, release: &Release) -> Vec<Volume> {
+    let is_mounted = |volume: &Volume| {
+        let process = release.processes.get(&volume.job_type);
+        process.is_some_and(|process| process.volumes.iter().any(|request| request.path == volume.path))
+    };
+    let (mounted, removed): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_mounted);
+    if mounted.is_empty() { removed } else { mounted }
 }
 
 impl JobPlan {

@@ -1,10 +1,7 @@
 //! The subcommands of `flynn volume` that change what a job has.
 
-use std::collections::BTreeMap;
-
 use flynn_controller_client::Client;
 use flynn_controller_client::ClientError;
-use flynn_types::backup::{BackupState, LATEST};
 use flynn_types::controller::{DETACHED, NewPendingChange, Release, Volume, VolumeMount};
 use flynn_types::resource::{ResourceType, parse_value};
 use flynn_types::scaling::ScalingSettings;
@@ -170,96 +167,47 @@ async fn number_for(controller: &Client, app: &str, volume: &Volume, job: Option
 
 pub(super) async fn attach(controller: &Client, app: &str, id: &str, job: Option<&str>) -> Result<(), Failure> {
     let volume = super::find(controller, app, id).await?.swap_remove(0);
-    switch(controller, app, &volume, number_for(controller, app, &volume, job).await?).await
+    let number = number_for(controller, app, &volume, job).await?;
+    switch(controller, app, &[(volume, number)]).await
 }
 
 pub(super) async fn restore(controller: &Client, app: &str, arguments: &Arguments) -> Result<(), Failure> {
-    if let Some(backup) = arguments.value("--backup") {
-        return restore_backup(controller, app, backup, arguments).await;
-    }
-
     let id = arguments.value("<snapshot>").unwrap_or_default();
     let snapshot = controller.volume_snapshots(app).await?.into_iter().find(|snapshot| snapshot.id == id);
     let snapshot =
         snapshot.ok_or_else(|| Failure::new(format!("{app} has no snapshot {id}: see `flynn volume snapshots`")))?;
     let source = controller.app_volume(app, &snapshot.volume_id).await?;
     let number = number_for(controller, app, &source, arguments.value("<job>")).await?;
-    switch(controller, app, &controller.copy_snapshot(app, id).await?, number).await
+    switch(controller, app, &[(controller.copy_snapshot(app, id).await?, number)]).await
 }
 
-async fn restore_backup(controller: &Client, app: &str, reference: &str, arguments: &Arguments) -> Result<(), Failure> {
-    let job = arguments.value("<job>").unwrap_or_default();
-    let names = [job.to_owned(), format!("{job}.1")];
-    let backups = controller.app_backups(app).await?;
-    let copies = controller.app_backup_copies(app).await?;
-
-    // Each path of the job has its own newest copy. The backups come newest first.
-    let mut chosen = BTreeMap::new();
-    for backup in &backups {
-        for saved in &backup.volumes {
-            let is_usable = match &copies {
-                Some(copies) => {
-                    copies.iter().any(|it| it.backup == backup.id && it.item == saved.id && it.state.is_usable())
-                }
-                None => backup.state == BackupState::Good,
-            };
-            let is_of_job = saved.id == job || names.contains(&format!("{}.{}", saved.job_type, saved.number));
-            if is_of_job && (backup.id == reference || (reference == LATEST && is_usable)) {
-                chosen.entry(&saved.path).or_insert((&backup.id, saved));
-            }
-        }
-    }
-    if chosen.is_empty() {
-        return Err(Failure::new(format!("no backup {reference} has a volume of {job}: see `flynn -a {app} backup`")));
-    }
-
-    // An older backup may have a path that the job has given up since.
-    let mut present = controller.app_volumes(app).await?;
-    present.retain(|it| it.owner().is_some_and(|owner| names.contains(&owner)));
-    let newest = chosen.values().map(|(backup, _)| *backup).max();
-    chosen.retain(|path, (backup, _)| Some(*backup) == newest || present.iter().any(|it| it.path == **path));
-    for volume in present.iter().filter(|it| !chosen.contains_key(&it.path)) {
-        output::message(&format!(
-            "{} is not restored, because it has no usable copy: see `flynn backup copies`.",
-            volume.path
-        ));
-    }
-
-    let mut restored = Vec::new();
-    for (backup, saved) in chosen.into_values() {
-        restored.push((controller.copy_saved_volume(app, backup, &saved.id).await?, saved.number, backup));
-    }
-    for (copy, number, backup) in restored {
-        if arguments.has("--replace") {
-            output::message(&format!("Restored the files of {} from the backup {backup}.", copy.path));
-            switch(controller, app, &copy, number).await?;
-        } else {
-            output::message(&format!(
-                "This detached volume has the files of {} from the backup {}:",
-                copy.path, backup
-            ));
-            output::print_line(&copy.id)?;
-        }
-    }
-    Ok(())
-}
-
-/// Attaches the volume to a job, and waits until that job runs on it.
-async fn switch(controller: &Client, app: &str, volume: &Volume, number: u32) -> Result<(), Failure> {
-    let name = format!("{}.{number}", volume.job_type);
-    let mut volumes = controller.app_volumes(app).await?.into_iter();
-    let previous =
-        volumes.find(|it| it.owner().as_ref() == Some(&name) && it.path == volume.path && it.id != volume.id);
+/// Attaches each volume to the job with its number, and waits until the jobs run on them.
+///
+/// All are attached first, because a job may not start on one restored volume and one present one.
+pub(super) async fn switch(controller: &Client, app: &str, changes: &[(Volume, u32)]) -> Result<(), Failure> {
+    let volumes = controller.app_volumes(app).await?;
     let jobs = controller.jobs(app).await?;
-    controller.attach_volume(app, &volume.id, number).await?;
+    let name = |volume: &Volume, number: u32| format!("{}.{number}", volume.job_type);
 
-    if let Some(previous) = previous {
-        output::message(&format!("The previous data stays in the detached volume {}.", previous.id));
-        if let Some(job) = jobs.iter().find(|job| previous.job_id.as_ref() == Some(&job.uuid)) {
-            jobs::wait_until_replaced(controller, app, job, &jobs, false).await?;
+    let mut replaced = Vec::new();
+    for (volume, number) in changes {
+        controller.attach_volume(app, &volume.id, *number).await?;
+
+        let owner = Some(name(volume, *number));
+        if let Some(previous) =
+            volumes.iter().find(|it| it.owner() == owner && it.path == volume.path && it.id != volume.id)
+        {
+            output::message(&format!("The previous data stays in the detached volume {}.", previous.id));
+            replaced.extend(&previous.job_id);
         }
     }
-    output::message(&format!("{name} has the volume {} at {}.", volume.id, volume.path));
+
+    for job in jobs.iter().filter(|job| replaced.contains(&&job.uuid)) {
+        jobs::wait_until_replaced(controller, app, job, &jobs, false).await?;
+    }
+    for (volume, number) in changes {
+        output::message(&format!("{} has the volume {} at {}.", name(volume, *number), volume.id, volume.path));
+    }
     Ok(())
 }
 

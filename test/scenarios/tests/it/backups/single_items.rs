@@ -16,6 +16,7 @@ fn a_broken_database_costs_only_its_own_app_the_backup() {
     let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
     let (user, store) = (User::at(&platform).unwrap(), Store::start());
     let shell = Repository::new(&platform, &user, "shell");
+    shell.run("flynn cluster log-sink add syslog syslog://127.0.0.1:5140");
     shell.run("flynn team create writers; flynn create -r '' --team writers blog; flynn create -r '' shop");
     shell.run(
         "flynn -a blog resource add postgres; flynn -a shop resource add postgres; flynn -a shop pg limit size=none",
@@ -35,7 +36,8 @@ fn a_broken_database_costs_only_its_own_app_the_backup() {
         &shell.refused("flynn backup run"),
         &["has no good copy of the postgres", "of blog (unproven)", "odd", "of half (failed)", "is unfinished"],
     );
-    assert_contains(&shell.attempt("flynn-host status").1, &["the restore of half is unfinished"]);
+    let problems = ["the restore of half is unfinished", "cannot send to the log sink", "refused"];
+    assert_contains(&shell.attempt("flynn-host status").1, &problems);
     an_unreadable_database_leaves_the_last_file_and_saves_the_rest_beside_it(&shell);
     the_right_people_learn_of_it(&shell);
 
@@ -124,6 +126,38 @@ fn a_vanished_or_damaged_copy_is_passed_over(shell: &Repository<'_>, store: &Sto
     assert_contains(&failure, &["of shop: the file of the backup", "is damaged"]);
 }
 
+fn in_volume(shell: &Repository<'_>, app: &str, script: &str) -> String {
+    shell.run(&format!("flynn -a {app} exec web.1 sh -ec 'cd /data; {script}'"))
+}
+
+#[test]
+fn lost_volumes_come_back_although_their_empty_successors_have_newer_copies() {
+    let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
+    let user = User::at(&platform).unwrap();
+    let shop = Repository::new(&platform, &user, "shop");
+    shop.commit("index.html", "shop");
+    shop.run("flynn create shop; flynn deployment min-uptime 0");
+    shop.run("flynn volume add web /config; flynn volume add web /data; git push -q flynn main");
+    in_volume(&shop, "shop", "echo old | tee notes /config/notes");
+    shop.run("flynn backup run");
+
+    in_volume(&shop, "shop", "echo new | tee notes /config/notes");
+    shop.run("flynn volume restore --backup latest --replace web.1; flynn backup run");
+    assert_eq!(in_volume(&shop, "shop", "cat notes /config/notes"), "old\nold\n");
+
+    // The removal of a lost host gives its volumes up in the same way.
+    shop.run("flynn volume -w | awk '/web.1/ { print $1 }' | xargs -n1 flynn volume decommission; flynn restart");
+    shop.run("flynn backup run");
+    let advice = shop.run("flynn volume restore --backup latest --replace web.1 2>&1");
+    assert_eq!(in_volume(&shop, "shop", "find . /config -name notes"), "");
+
+    for command in advice.split('`').filter(|part| part.contains("volume restore")) {
+        shop.run(command);
+    }
+    assert_eq!(in_volume(&shop, "shop", "cat notes /config/notes"), "old\nold\n", "{advice}");
+    platform.cluster.down().unwrap();
+}
+
 mod slow {
     use std::io::Write as _;
 
@@ -139,10 +173,6 @@ mod slow {
     const FILL: &str = "head -c 16000k /dev/urandom | split -b 4k -a 4 -d; ln x0001 link";
     const CHANGE: &str = "for file in x*00; do head -c 4k /dev/urandom >$file; done";
     const DESCRIBE: &str = r#"{ stat -c "%n %a %u %g %h %y" . *; cat *; } | sha256sum"#;
-
-    fn in_volume(shell: &Repository<'_>, app: &str, script: &str) -> String {
-        shell.run(&format!("flynn -a {app} exec web.1 sh -ec 'cd /data; {script}'"))
-    }
 
     /// Newest first.
     fn copies(platform: &Platform) -> Vec<Value> {
