@@ -1,9 +1,9 @@
 //! Emulates `RUN --mount` of the types `cache` and `tmpfs`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, Metadata};
+use std::fs::{self, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
 use crate::IgnoreRules;
@@ -18,33 +18,54 @@ use crate::snapshot::Snapshot;
 #[derive(Debug)]
 pub(crate) struct Cache {
     path: PathBuf,
-    cache: PathBuf,
+    /// The backing directory. A `tmpfs` has none.
+    cache: Option<PathBuf>,
     /// The image's own files stay visible.
     files: Snapshot,
     original: Metadata,
     created: NewDirs,
 }
 
+/// The owner and the mode that the directory has during the command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Access {
+    pub(crate) owner: (u32, u32),
+    pub(crate) mode: Option<u32>,
+}
+
+impl Access {
+    pub(crate) const TMPFS: Self = Self { owner: (0, 0), mode: Some(0o1777) };
+}
+
 impl Cache {
-    /// `cache` is the backing directory, which is created if needed. The directory belongs to `user` during the command.
-    pub(crate) fn open(path: PathBuf, cache: &Path, user: (u32, u32)) -> io::Result<Self> {
-        fs::create_dir_all(cache)?;
+    /// `cache` is the backing directory, which is created if needed.
+    pub(crate) fn open(path: PathBuf, cache: Option<PathBuf>, access: Access) -> io::Result<Self> {
         let created = NewDirs::create(&path)?;
         let files = Snapshot::list(&path, &BTreeSet::new())?;
-        copy_additions(cache, &files, &path)?;
+        if let Some(cache) = &cache {
+            fs::create_dir_all(cache)?;
+            copy_all(&additions(cache, &files)?, cache, &path)?;
+        }
 
         let original = path.metadata()?;
-        chown(&path, Some(user.0), Some(user.1))?;
-        Ok(Self { path, cache: cache.to_owned(), files, original, created })
+        chown(&path, Some(access.owner.0), Some(access.owner.1))?;
+        if let Some(mode) = access.mode {
+            fs::set_permissions(&path, Permissions::from_mode(mode))?;
+        }
+        Ok(Self { path, cache, files, original, created })
     }
 
     /// Restores the directory. As with Docker, a missing one is missing again.
     pub(crate) fn close(self) -> io::Result<()> {
         // Unlike a real mount, the directory can be removed by the command.
         fs::create_dir_all(&self.path)?;
-        fs::remove_dir_all(&self.cache)?;
-        fs::create_dir(&self.cache)?;
-        copy_additions(&self.path, &self.files, &self.cache)?.iter().try_for_each(|path| remove_all(path))?;
+        let added = additions(&self.path, &self.files)?;
+        if let Some(cache) = &self.cache {
+            fs::remove_dir_all(cache)?;
+            fs::create_dir(cache)?;
+            copy_all(&added, &self.path, cache)?;
+        }
+        added.iter().try_for_each(|path| remove_all(&self.path.join(path)))?;
 
         chown(&self.path, Some(self.original.uid()), Some(self.original.gid()))?;
         fs::set_permissions(&self.path, self.original.permissions())?;
@@ -53,21 +74,25 @@ impl Cache {
     }
 }
 
-/// Copies the entries of `from` that the image's `files` lack. Returns the topmost ones.
-fn copy_additions(from: &Path, files: &Snapshot, to: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut copied: Vec<PathBuf> = Vec::new();
+/// Returns the relative paths of the topmost entries of `dir` that the image's `files` lack.
+fn additions(dir: &Path, files: &Snapshot) -> io::Result<Vec<PathBuf>> {
+    let mut topmost: Vec<PathBuf> = Vec::new();
     // A directory's contents directly follow it in the list.
-    for path in Snapshot::list(from, &BTreeSet::new())?.new_since(files) {
-        let source = from.join(path);
-        if copied.last().is_some_and(|last| source.starts_with(last)) {
-            continue;
+    for path in Snapshot::list(dir, &BTreeSet::new())?.new_since(files) {
+        if !topmost.last().is_some_and(|last| path.starts_with(last)) {
+            topmost.push(path.to_owned());
         }
+    }
+    Ok(topmost)
+}
+
+fn copy_all(paths: &[PathBuf], from: &Path, to: &Path) -> io::Result<()> {
+    for path in paths {
         let target = to.join(path);
         fs::create_dir_all(target.parent().unwrap_or(to))?;
-        copy::copy(&source, &target, Attributes::UNCHANGED, &IgnoreRules::default())?;
-        copied.push(source);
+        copy::copy(&from.join(path), &target, Attributes::UNCHANGED, &IgnoreRules::default())?;
     }
-    Ok(copied)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -79,7 +104,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let caches = tempfile::tempdir().unwrap();
         let path = root.path().join("a/cache");
-        let open = || Cache::open(path.clone(), &caches.path().join("one"), (0, 0)).unwrap();
+        let open = || Cache::open(path.clone(), Some(caches.path().join("one")), Access::default()).unwrap();
         let cache = open();
         fs::create_dir(path.join("folder")).unwrap();
         fs::write(path.join("folder/file"), "1").unwrap();
@@ -94,7 +119,7 @@ mod tests {
     fn a_command_copies_or_moves_its_result_out_of_a_cache() {
         let root = tempfile::tempdir().unwrap();
         let caches = tempfile::tempdir().unwrap();
-        let cache = Cache::open(root.path().join("dist"), &caches.path().join("dist"), (0, 0)).unwrap();
+        let cache = Cache::open(root.path().join("dist"), Some(caches.path().join("dist")), Access::default()).unwrap();
 
         let script =
             "echo built >dist/page; mkfifo dist/pipe; cp -r dist copied; mv dist moved; mkdir dist; mkfifo dist/pipe";
@@ -113,7 +138,10 @@ mod tests {
         let caches = tempfile::tempdir().unwrap();
         let at = |name: &str| root.path().join(name);
         fs::create_dir_all(at("archives/partial")).unwrap();
-        let open = || Cache::open(root.path().to_owned(), &caches.path().join("apt"), (7, 8)).unwrap();
+        let open = || {
+            Cache::open(root.path().to_owned(), Some(caches.path().join("apt")), Access { owner: (7, 8), mode: None })
+                .unwrap()
+        };
         let cache = open();
         assert_eq!(root.path().metadata().unwrap().uid(), 7);
         fs::create_dir(at("lists")).unwrap();

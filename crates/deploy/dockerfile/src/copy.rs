@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use crate::IgnoreRules;
-use crate::glob::{WILDCARDS, matches};
+use crate::glob::{NamePattern, WILDCARDS};
 use crate::mode::Mode;
 
 /// The time of the files from git. With that of their commit, a compiler whose cache is newer would take them for unchanged.
@@ -34,6 +34,7 @@ pub(crate) fn find(root: &Path, name: &str, keeps_parents: bool) -> io::Result<V
         if part == ".." {
             return Ok(Vec::new());
         }
+        let pattern = NamePattern::new(part);
         let mut next = Vec::new();
         for location in found {
             if keeps_parents && part == "**" && location.is_dir() {
@@ -43,7 +44,7 @@ pub(crate) fn find(root: &Path, name: &str, keeps_parents: bool) -> io::Result<V
             } else if location.is_dir() {
                 for entry in fs::read_dir(location)? {
                     let entry = entry?;
-                    if matches(part.as_bytes(), entry.file_name().as_encoded_bytes()) {
+                    if pattern.matches(&entry.file_name().to_string_lossy()) {
                         next.push(entry.path());
                     }
                 }

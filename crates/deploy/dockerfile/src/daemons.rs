@@ -1,12 +1,25 @@
 //! Ends the processes that a command leaves behind, such as Gradle's daemon. They would go on changing files that are being saved.
 
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Child, ExitStatus};
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait, waitpid};
 
 /// Makes this process the parent of each descendant whose own parent ends.
 pub(crate) fn adopt() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// Waits for a command, and meanwhile reaps the daemons that end. A script that stops one waits until it has vanished.
+pub(crate) fn wait_for(command: &Child) -> io::Result<ExitStatus> {
+    loop {
+        if let Some((ended, status)) = wait(WaitOptions::empty())?
+            && ended == Pid::from_child(command)
+        {
+            return Ok(ExitStatus::from_raw(status.as_raw()));
+        }
+    }
 }
 
 /// Kills all descendants, one generation after the other.

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use sha2::{Digest as _, Sha256};
 
 use crate::IgnoreRules;
-use crate::glob::matches;
+use crate::glob::NamePattern;
 
 /// File digests by path. They do not depend on modification times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,17 +59,15 @@ impl Digests {
     /// Returns the hex SHA-256 of all files that a `COPY` source matches.
     pub fn digest(&self, source: &str) -> String {
         // Include everything below `**`.
-        let pattern: Vec<_> = names(source).take_while(|name| *name != "**").collect();
+        let pattern: Vec<_> = names(source).take_while(|name| *name != "**").map(NamePattern::new).collect();
         let is_match = |path: &str| {
             let mut path = names(path);
-            pattern.iter().all(|pattern| path.next().is_some_and(|name| matches(pattern.as_bytes(), name.as_bytes())))
+            pattern.iter().all(|pattern| path.next().is_some_and(|name| pattern.matches(name)))
         };
         let is_parent_symlink = |(path, file): (&String, &File)| {
             let path: Vec<_> = names(path).collect();
             let mut both = path.iter().zip(&pattern);
-            file.is_link
-                && path.len() < pattern.len()
-                && both.all(|(name, pattern)| matches(pattern.as_bytes(), name.as_bytes()))
+            file.is_link && path.len() < pattern.len() && both.all(|(name, pattern)| pattern.matches(name))
         };
         // A path through a symlink may refer to any file.
         let all = self.0.iter().any(is_parent_symlink);

@@ -1,5 +1,7 @@
 //! Parses and matches `.dockerignore` patterns (`docs.docker.com/build/concepts/context`, "dockerignore files").
 
+use crate::glob::Glob;
+
 /// Patterns that exclude files. The last match wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IgnoreRules(Vec<Pattern>);
@@ -8,25 +10,7 @@ pub struct IgnoreRules(Vec<Pattern>);
 struct Pattern {
     /// A leading `!` includes the matching files again.
     negated: bool,
-    tokens: Vec<Token>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Token {
-    Character(char),
-    /// `[a-z]` or `[^a-z]`
-    Class {
-        not: bool,
-        ranges: Vec<(char, char)>,
-    },
-    /// `?`: one character of a name.
-    One,
-    /// `*`: any characters of a name.
-    Name,
-    /// `**`: any directories, or none.
-    AnyDirs,
-    /// `**` at the end: anything.
-    All,
+    glob: Glob,
 }
 
 impl IgnoreRules {
@@ -46,7 +30,7 @@ impl IgnoreRules {
             }
             let pattern = clean(pattern);
             if !pattern.is_empty() {
-                patterns.push(Pattern { negated, tokens: tokenize(&pattern).ok_or_else(invalid)? });
+                patterns.push(Pattern { negated, glob: Glob::parse(&pattern).ok_or_else(invalid)? });
             }
         }
         Ok(Self(patterns))
@@ -58,7 +42,7 @@ impl IgnoreRules {
         let path: Vec<_> = path.trim_end_matches('/').chars().collect();
         self.0.iter().fold(false, |excluded, pattern| {
             // Match only the patterns that could change the result.
-            if pattern.negated == excluded && pattern.matches(&path) { !pattern.negated } else { excluded }
+            if pattern.negated == excluded && pattern.glob.matches(&path) { !pattern.negated } else { excluded }
         })
     }
 }
@@ -75,91 +59,6 @@ fn clean(path: &str) -> String {
         }
     }
     parts.join("/")
-}
-
-/// Returns `None` for an invalid character class or a trailing backslash.
-fn tokenize(pattern: &str) -> Option<Vec<Token>> {
-    let mut parts = Vec::new();
-    let mut rest = pattern.chars();
-    while let Some(c) = rest.next() {
-        let part = match c {
-            '*' if rest.as_str().starts_with('*') => {
-                rest.next();
-                let is_path = rest.as_str().starts_with('/');
-                if is_path {
-                    rest.next();
-                }
-                // As in Docker, `**.log` matches any path with this suffix, but `**.l?g` does not.
-                let is_end = parts.is_empty() && !is_path && !rest.as_str().contains(['*', '?', '[', ']', '\\']);
-                if is_end || rest.as_str().is_empty() { Token::All } else { Token::AnyDirs }
-            }
-            '*' => Token::Name,
-            '?' => Token::One,
-            '\\' => Token::Character(rest.next()?),
-            '[' => class(&mut rest)?,
-            c => Token::Character(c),
-        };
-        parts.push(part);
-    }
-    Some(parts)
-}
-
-fn class(rest: &mut std::str::Chars<'_>) -> Option<Token> {
-    let one = |rest: &mut std::str::Chars<'_>| match rest.next()? {
-        '-' | ']' => None,
-        '\\' => rest.next(),
-        c => Some(c),
-    };
-    let take = |rest: &mut std::str::Chars<'_>, expected| {
-        let is_next = rest.as_str().starts_with(expected);
-        if is_next {
-            rest.next();
-        }
-        is_next
-    };
-    let not = take(rest, '^');
-    let mut ranges = Vec::new();
-    while ranges.is_empty() || !take(rest, ']') {
-        let first = one(rest)?;
-        ranges.push((first, if take(rest, '-') { one(rest)? } else { first }));
-    }
-    Some(Token::Class { not, ranges })
-}
-
-impl Pattern {
-    /// Whether the pattern matches the path or one of its parents.
-    fn matches(&self, path: &[char]) -> bool {
-        // The positions at which the tokens so far can end. Tracking all of them avoids backtracking.
-        let mut ends = vec![false; path.len() + 1];
-        ends[0] = true;
-        for token in &self.tokens {
-            let mut next = vec![false; path.len() + 1];
-            // Whether the token can start here or earlier.
-            let mut can_start = false;
-            for at in 0..=path.len() {
-                can_start |= ends[at];
-                let last = at.checked_sub(1).map(|before| (path[before], ends[before], next[before]));
-                next[at] = match (token, last) {
-                    (Token::All, _) => can_start,
-                    (Token::AnyDirs, Some(('/', ..))) => can_start,
-                    (Token::AnyDirs, _) => ends[at],
-                    (Token::Name, Some((c, _, within))) => ends[at] || (within && c != '/'),
-                    (Token::Name, None) => ends[at],
-                    (Token::One, Some((c, before, _))) => before && c != '/',
-                    (Token::Character(expected), Some((c, before, _))) => before && c == *expected,
-                    (Token::Class { not, ranges }, Some((c, before, _))) => {
-                        before && ranges.iter().any(|(first, last)| (*first..=*last).contains(&c)) != *not
-                    }
-                    (Token::One | Token::Character(_) | Token::Class { .. }, None) => false,
-                };
-            }
-            if !next.contains(&true) {
-                return false;
-            }
-            ends = next;
-        }
-        ends[path.len()] || path.iter().zip(&ends).any(|(c, is_end)| *c == '/' && *is_end)
-    }
 }
 
 #[cfg(test)]

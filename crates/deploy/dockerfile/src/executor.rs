@@ -76,7 +76,8 @@ impl Executor<'_> {
 
         let processes = Path::new("/proc");
         daemons::adopt().map_err(FileError::at("watch the processes in", processes))?;
-        let status = process.status().map_err(|err| StepError::Start { program: program.clone(), err })?;
+        let status = process.spawn().and_then(|command| daemons::wait_for(&command));
+        let status = status.map_err(|err| StepError::Start { program: program.clone(), err })?;
         daemons::end_all().map_err(FileError::at("end the processes in", processes))?;
         if !status.success() {
             return Err(StepError::Failed(status));

@@ -47,7 +47,7 @@ pub use dockerignore::IgnoreRules;
 pub use error::{BuildError, StepError};
 pub use image::Image;
 pub use instruction::{Command, Copy, Document, Instruction, Run};
-pub use mount::{Mount, MountKind, SecretMount};
+pub use mount::{CacheAccess, Mount, MountKind, SecretMount};
 pub use order::Order;
 pub use plan::{Base, BuildStage};
 pub use repository::Repository;

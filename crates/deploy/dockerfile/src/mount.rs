@@ -14,6 +14,17 @@ pub struct Mount {
     pub target: String,
     #[serde(rename = "what")]
     pub kind: MountKind,
+    /// It does not change a layer, so it is no part of the cache key.
+    #[serde(skip)]
+    pub cache_access: CacheAccess,
+}
+
+/// The options `uid`, `gid` and `mode` of a cache, which may hold variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CacheAccess {
+    pub uid: Option<String>,
+    pub gid: Option<String>,
+    pub mode: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -43,6 +54,10 @@ pub struct SecretMount {
 }
 
 impl Mount {
+    fn new(target: String, kind: MountKind) -> Self {
+        Self { target, kind, cache_access: CacheAccess::default() }
+    }
+
     /// Reads the value of the flag.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let options = text.split(',').map(|option| option.split_once('=').unwrap_or((option, "")));
@@ -52,21 +67,23 @@ impl Mount {
         let needed = target.clone().ok_or_else(|| format!("--mount={text} has no target"));
         let mount = match mount_type.as_str() {
             "cache" => {
-                // Every user can write to the cache, and no other build shares it concurrently.
-                options.ignore(&["mode", "uid", "gid", "sharing"]);
+                // No other build uses the cache at the same time.
+                options.ignore(&["sharing"]);
+                let [uid, gid, mode] = ["uid", "gid", "mode"].map(|name| options.take(&[name]));
                 let target = needed?;
-                Self { kind: MountKind::Cache(options.take(&["id"]).unwrap_or_else(|| target.clone())), target }
+                let kind = MountKind::Cache(options.take(&["id"]).unwrap_or_else(|| target.clone()));
+                Self { target, kind, cache_access: CacheAccess { uid, gid, mode } }
             }
             "tmpfs" => {
                 options.ignore(&["size"]);
-                Self { target: needed?, kind: MountKind::Tmpfs }
+                Self::new(needed?, MountKind::Tmpfs)
             }
             "bind" => {
                 // Writes are always discarded after the command.
                 options.ignore(&["rw", "readwrite", "ro", "readonly"]);
                 let from = options.take(&["from"]);
                 let source = options.take(&["source", "src"]).unwrap_or_default();
-                Self { target: needed?, kind: MountKind::Bind { from, source } }
+                Self::new(needed?, MountKind::Bind { from, source })
             }
             "secret" => secret(target, &mut options)?,
             "ssh" => {
@@ -87,7 +104,7 @@ fn secret(target: Option<String>, options: &mut Options<'_>) -> Result<Mount, St
     let variable = options.take(&["env"]);
     let mut number = |name, radix, default| match options.take(&[name]) {
         None => Ok(default),
-        Some(text) => u32::from_str_radix(&text, radix).map_err(|_| format!("{name}={text} is not a number")),
+        Some(text) => parse_number(name, &text, radix),
     };
     let owner = (number("uid", 10, 0)?, number("gid", 10, 0)?);
     let mode = number("mode", 8, 0o400)?;
@@ -95,7 +112,12 @@ fn secret(target: Option<String>, options: &mut Options<'_>) -> Result<Mount, St
     // With `env`, there is a file only if `target` is set too.
     let default = || if variable.is_some() { String::new() } else { format!("{SECRETS}{name}") };
     let target = target.unwrap_or_else(default);
-    Ok(Mount { target, kind: MountKind::Secret(SecretMount { name, variable, is_required, owner, mode }) })
+    Ok(Mount::new(target, MountKind::Secret(SecretMount { name, variable, is_required, owner, mode })))
+}
+
+/// Reads the value of an option such as `uid` or `mode`.
+pub(crate) fn parse_number(name: &str, text: &str, radix: u32) -> Result<u32, String> {
+    u32::from_str_radix(text, radix).map_err(|_| format!("{name}={text} is not a number"))
 }
 
 struct Options<'a>(BTreeMap<&'a str, &'a str>);
@@ -118,7 +140,7 @@ mod tests {
 
     #[test]
     fn mount_flags_are_parsed() {
-        let mount = |target: &str, kind| Ok(Mount { target: target.into(), kind });
+        let mount = |target: &str, kind| Ok(Mount::new(target.into(), kind));
         let secret = |name: &str, variable: Option<&str>| SecretMount {
             name: name.into(),
             variable: variable.map(str::to_owned),
@@ -127,7 +149,7 @@ mod tests {
             mode: 0o400,
         };
         for (text, expected) in [
-            ("type=cache,target=/c,sharing=locked,uid=7", mount("/c", MountKind::Cache("/c".into()))),
+            ("type=cache,target=/c,sharing=locked", mount("/c", MountKind::Cache("/c".into()))),
             ("type=cache,id=apt,dst=/c", mount("/c", MountKind::Cache("apt".into()))),
             ("type=tmpfs,target=/t", mount("/t", MountKind::Tmpfs)),
             ("target=.,rw", mount(".", MountKind::Bind { from: None, source: String::new() })),

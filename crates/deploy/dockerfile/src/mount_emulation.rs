@@ -7,20 +7,19 @@ use std::process::Command as Process;
 
 use flynn_receiver_client::FileError;
 
-use crate::cache_mount::Cache;
+use crate::cache_mount::{Access, Cache};
 use crate::copy::{self, Attributes};
 use crate::executor::Executor;
+use crate::mount::parse_number;
 use crate::mount_point::{Covered, NewDirs, remove_all};
 use crate::users::User;
-use crate::{IgnoreRules, Mount, MountKind, SecretMount, StepError, print_line};
+use crate::{CacheAccess, IgnoreRules, Mount, MountKind, SecretMount, StepError, print_line};
 
 /// The active mounts of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Mounts {
     /// One mount may lie in another, so these are undone in reverse order.
     changes: Vec<Change>,
-    /// The backing directories of `tmpfs` mounts.
-    tmpfs_dirs: Vec<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -54,7 +53,6 @@ impl Mounts {
         user: &User,
         process: &mut Process,
     ) -> Result<Self, StepError> {
-        let owner = (user.uid, user.gid);
         let mut open = Self::default();
         for mount in mounts {
             let target = executor.settings.resolve_path(&executor.settings.expand(&mount.target)?);
@@ -63,13 +61,12 @@ impl Mounts {
                 MountKind::Cache(name) => {
                     let name = Some(executor.settings.expand(name)?).filter(|name| !name.is_empty());
                     let name = name.unwrap_or_else(|| target.display().to_string()).trim_matches('/').replace('/', "_");
-                    let cache = Cache::open(target.clone(), &executor.dir.join("caches").join(name), owner);
+                    let access = access_to_cache(&mount.cache_access, executor, user)?;
+                    let cache = Cache::open(target.clone(), Some(executor.dir.join("caches").join(name)), access);
                     open.changes.push(Change::Cache(cache.map_err(failed)?));
                 }
                 MountKind::Tmpfs => {
-                    let dir = executor.dir.join(format!("scratch{}", open.tmpfs_dirs.len()));
-                    open.changes.push(Change::Cache(Cache::open(target.clone(), &dir, owner).map_err(failed)?));
-                    open.tmpfs_dirs.push(dir);
+                    open.changes.push(Change::Cache(Cache::open(target.clone(), None, Access::TMPFS).map_err(failed)?));
                 }
                 MountKind::Bind { from, source } => {
                     let (dir, from_git) = executor.source(from.as_deref());
@@ -115,8 +112,20 @@ impl Mounts {
                 Change::Covered(covered) => covered.put_back()?,
             }
         }
-        self.tmpfs_dirs.into_iter().try_for_each(fs::remove_dir_all)
+        Ok(())
     }
+}
+
+/// Without options, a cache belongs to the command's user.
+fn access_to_cache(options: &CacheAccess, executor: &Executor<'_>, user: &User) -> Result<Access, StepError> {
+    let number = |name, text: &Option<String>, radix| -> Result<Option<u32>, StepError> {
+        let text = executor.settings.expand(text.as_deref().unwrap_or_default())?;
+        Ok((!text.is_empty()).then(|| parse_number(name, &text, radix)).transpose()?)
+    };
+
+    let uid = number("uid", &options.uid, 10)?.unwrap_or(user.uid);
+    let gid = number("gid", &options.gid, 10)?.unwrap_or(user.gid);
+    Ok(Access { owner: (uid, gid), mode: number("mode", &options.mode, 8)? })
 }
 
 /// Pairs a file, or each entry of a directory, with its destination.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::glob::WILDCARDS;
 use crate::variables::expand;
 use crate::{Dockerfile, Instruction, MountKind, Stage, SyntaxError};
 
@@ -148,7 +149,8 @@ fn image_stage(plan: &mut Vec<BuildStage>, name: &str) -> usize {
 /// Returns a path up to its first component with a variable, glob, quote or `..`.
 pub(crate) fn literal_prefix(path: &str) -> String {
     let names = path.split('/').filter(|part| !matches!(*part, "" | "."));
-    let names = names.take_while(|part| !part.contains(['$', '*', '?', '[', '"', '\'', '\\']) && *part != "..");
+    let names =
+        names.take_while(|part| !part.contains(WILDCARDS) && !part.contains(['$', '"', '\'', '\\']) && *part != "..");
     names.fold(String::new(), |path, part| path + "/" + part)
 }
 

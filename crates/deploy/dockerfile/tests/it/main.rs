@@ -28,7 +28,11 @@ RUN --mount=type=cache,target=/cache --mount=type=secret,id=KEY --mount=source=p
     (busybox setsid busybox sleep 30 & echo $! >/tmp/daemon)
 USER me
 WORKDIR /tmp/own/work
-RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && [ ! -e /proc/$(cat /tmp/daemon) ] && touch here ../above && [ /triggered -nt /etc/passwd ]
+RUN --mount=type=cache,target=/tmp/owned,uid=${OWNER:-7},gid=8,mode=0770 --mount=type=tmpfs,target=/tmp/open \
+    [ "$(busybox stat -c %u:%g:%a /tmp/owned /tmp/open | busybox xargs)" = "7:8:770 0:0:1777" ] || exit; \
+    (busybox sleep 0.1 & echo $! >/tmp/open/daemon); \
+    busybox timeout 20 sh -c "while [ -e /proc/$(cat /tmp/open/daemon) ]; do busybox sleep 0.05; done" || exit; \
+    id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && [ ! -e /proc/$(cat /tmp/daemon) ] && touch here ../above && [ /triggered -nt /etc/passwd ]
 FROM scratch
 COPY --from=build --chown=7:8 /srv /tmp/who /www/
 ADD --chown=5:6 data.tgz /data/new/
@@ -194,7 +198,7 @@ async fn stages_become_an_image() {
         |fake_receiver: MutexGuard<'_, FakeReceiver>| (fake_receiver.steps.clone(), fake_receiver.layers.len());
     assert_eq!(reported(fixture.fake_receiver()), (vec![6], 1));
     let output = fixture.build(0, &root, build, 6).await;
-    assert!(output.contains("-----> RUN id") && !output.contains("COPY"), "{output}");
+    assert!(output.contains("id -un") && !output.contains("COPY"), "{output}");
 
     let root = fixture.root(1, &last.base);
     fixture.build(1, &root, last, 0).await;
