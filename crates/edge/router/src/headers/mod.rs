@@ -19,8 +19,9 @@ pub(crate) const X_REQUEST_START: HeaderName = HeaderName::from_static("x-reques
 
 /// Tokens of all lines of a header, without blanks and empty items.
 fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).map(str::trim).filter(|token| !token.is_empty())
+    // The request validator splits bytes too, and both must find the same tokens.
+    let parts = headers.get_all(name).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    parts.filter_map(|part| str::from_utf8(part.trim_ascii()).ok()).filter(|token| !token.is_empty())
 }
 
 pub(crate) fn connection_tokens(headers: &HeaderMap) -> impl Iterator<Item = &str> {

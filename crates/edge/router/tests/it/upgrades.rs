@@ -139,6 +139,17 @@ async fn an_upgrade_tries_all_backends() {
 }
 
 #[tokio::test]
+async fn no_request_follows_an_upgrade_that_stands_beside_other_bytes() {
+    let backend = Backend::named("b").await;
+    let rig = rig_of(&backend).await;
+    let mut client = rig.client().await;
+
+    let response = client.round_trip("GET / HTTP/1.1\r\nHost: example.com\r\nConnection: upgrade, ü\r\n\r\n").await;
+
+    assert_eq!(response.header("connection"), Some("close"));
+}
+
+#[tokio::test]
 async fn a_java_client_that_offers_http2_sends_an_ordinary_request() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
