@@ -1,15 +1,17 @@
 //! Derives the next release from the current release of another app. Pure.
 
 use flynn_project_types::receiver::IMAGE_SETTINGS;
-use flynn_types::build::BuildResult;
+use flynn_types::build::{BuildKind, BuildResult};
 use flynn_types::controller::{App, ProcessType, Release, release_meta};
 use flynn_types::promotion::PROMOTED_FROM;
 
-use crate::built::{BUILDER, CRON, Changes, KEYS_OF_CODE, STACK, next};
+use crate::built::{BUILDER, CONTAINER, CRON, Changes, KEYS_OF_CODE, STACK, next};
 
 /// Returns the release that `target` would get from a push of the code that `source` runs as `code`.
 pub fn promoted(source: &App, code: &Release, target: &App, previous: &Release) -> Release {
-    let mut build = BuildResult::default();
+    let is_dockerfile = |release: &Release| release.meta.get(STACK).is_some_and(|stack| stack == CONTAINER);
+    let kind = if is_dockerfile(code) { BuildKind::Container } else { BuildKind::Slug };
+    let mut build = BuildResult { kind, ..BuildResult::default() };
     let mut base = previous.clone();
     for (kind, process) in &code.processes {
         let holds_only_limits = kind == BUILDER || (kind == CRON && process.args.is_empty());
@@ -26,7 +28,11 @@ pub fn promoted(source: &App, code: &Release, target: &App, previous: &Release) 
 
     let mut release = next(target, Some(&base), &Changes::default(), "", &build, code.artifact_ids.clone());
     for (kind, process) in release.processes.iter_mut().filter(|(kind, _)| build.process_types.contains_key(*kind)) {
-        process.args.clone_from(&code.processes[kind].args);
+        // Without arguments, the source runs the image's own command. The target may have chosen another one.
+        let args = &code.processes[kind].args;
+        if !args.is_empty() || !is_dockerfile(code) {
+            process.args.clone_from(args);
+        }
     }
     for key in KEYS_OF_CODE.into_iter().chain([release_meta::GIT, STACK, IMAGE_SETTINGS]) {
         release.meta.remove(key);
@@ -75,6 +81,22 @@ mod tests {
         let build = BuildResult { process_types, ..BuildResult::default() };
         let changes = Changes::for_git(&[(release_meta::COMMIT, commit)]);
         next(&app(name), previous, &changes, "stack", &build, vec![commit.to_owned()])
+    }
+
+    #[test]
+    fn the_target_of_a_dockerfile_keeps_the_commands_that_only_it_has() {
+        let with_commands = |name: &str, commands: &[(&str, &str)]| {
+            let process_types = commands.iter().map(|(kind, command)| ((*kind).into(), (*command).into())).collect();
+            let build = BuildResult { kind: BuildKind::Container, process_types, ..BuildResult::default() };
+            next(&app(name), None, &Changes::default(), "", &build, vec![name.to_owned()])
+        };
+        let staging = with_commands("staging", &[("web", ""), ("worker", "new")]);
+        let production = with_commands("shop", &[("web", "serve"), ("worker", "old"), ("release", "migrate")]);
+
+        let release = promoted(&app("staging"), &staging, &app("shop"), &production);
+
+        let commands: Vec<_> = release.processes.values().filter_map(|process| process.args.last()).collect();
+        assert_eq!(commands, ["migrate", "serve", "new"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use flynn_core::releases::pending;
 use flynn_core::routes;
+use flynn_job_options::{COMMAND_PLACEHOLDER, JobOptions};
 use flynn_next_release::{RELEASE_PHASE, STACK, process_type_checks, promoted, set_health_host};
 use flynn_store::{self as store, ArtifactUuid, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, Release, release_meta};
@@ -24,6 +25,7 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
 
     let previous = own_settings(sql, target).await?;
     let mut next = promoted(source, &code, target, &previous);
+    check_commands(source, &next)?;
     if let Some(domain) = main_domain(sql, target).await? {
         set_health_host(&mut next, &domain);
     }
@@ -53,6 +55,20 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
         warnings,
     };
     Ok((plan, next))
+}
+
+/// The command of a Compose service is one of its app's variables, and may hold that app's passwords. So it is not copied.
+fn check_commands(source: &App, next: &Release) -> Result<()> {
+    for (kind, process) in next.processes.iter().filter(|(_, process)| process.args == [COMMAND_PLACEHOLDER]) {
+        if JobOptions::of(&process.env).unwrap_or_default().args.is_empty() {
+            let advice = "apply that file to the target's project instead";
+            return Err(invalid(
+                "",
+                format!("{} has the command of {kind} from a Compose file: {advice}", source.name),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the app's current release without the variables that `flynn docker push` has copied from its image. They would hide

@@ -31,6 +31,17 @@ async fn a_developer_promotes_the_build_and_the_target_keeps_its_variables() {
 }
 
 #[tokio::test]
+async fn a_service_of_a_compose_file_is_not_promoted_without_its_command() {
+    let (company, mut staged) = with_staging().await;
+    staged.id.clear();
+    staged.processes.get_mut("web").unwrap().args = vec!["command-of-project".into()];
+    let staged: Release = company.controller.post("/releases", &json!(staged)).await.json();
+    company.controller.put("/apps/staging/release", &json!({ "id": staged.id })).await.says(200, "");
+
+    company.controller.get("/apps/shop/promotion?from=staging").await.says(400, "from a Compose file");
+}
+
+#[tokio::test]
 async fn a_build_enters_or_leaves_a_protected_app_only_with_its_admin_and_never_reaches_a_stranger() {
     let (company, _) = with_staging().await;
     let developer = company.member("developer", "web", "developer").await;
