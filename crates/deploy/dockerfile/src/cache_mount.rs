@@ -33,10 +33,6 @@ pub(crate) struct Access {
     pub(crate) mode: Option<u32>,
 }
 
-impl Access {
-    pub(crate) const TMPFS: Self = Self { owner: (0, 0), mode: Some(0o1777) };
-}
-
 impl Cache {
     /// `cache` is the backing directory, which is created if needed.
     pub(crate) fn open(path: PathBuf, cache: Option<PathBuf>, access: Access) -> io::Result<Self> {

@@ -66,7 +66,9 @@ impl Mounts {
                     open.changes.push(Change::Cache(cache.map_err(failed)?));
                 }
                 MountKind::Tmpfs => {
-                    open.changes.push(Change::Cache(Cache::open(target.clone(), None, Access::TMPFS).map_err(failed)?));
+                    // As in Docker, only a new directory is open to all.
+                    let access = Access { owner: (user.uid, user.gid), mode: (!target.exists()).then_some(0o1777) };
+                    open.changes.push(Change::Cache(Cache::open(target.clone(), None, access).map_err(failed)?));
                 }
                 MountKind::Bind { from, source } => {
                     let (dir, from_git) = executor.source(from.as_deref());

@@ -29,7 +29,7 @@ RUN --mount=type=cache,target=/cache --mount=type=secret,id=KEY --mount=source=p
 USER me
 WORKDIR /tmp/own/work
 RUN --mount=type=cache,target=/tmp/owned,uid=${OWNER:-7},gid=8,mode=0770 --mount=type=tmpfs,target=/tmp/open \
-    [ "$(busybox stat -c %u:%g:%a /tmp/owned /tmp/open | busybox xargs)" = "7:8:770 0:0:1777" ] || exit; \
+    [ "$(busybox stat -c %u:%g:%a /tmp/owned) $(busybox stat -c %a /tmp/open)" = "7:8:770 1777" ] || exit; \
     (busybox sleep 0.1 & echo $! >/tmp/open/daemon); \
     busybox timeout 20 sh -c "while [ -e /proc/$(cat /tmp/open/daemon) ]; do busybox sleep 0.05; done" || exit; \
     id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ] && [ ! -e /proc/$(cat /tmp/daemon) ] && touch here ../above && [ /triggered -nt /etc/passwd ]
