@@ -58,7 +58,8 @@ impl Feed {
         loop {
             self.report(Connection::Connecting, None);
             let opened = timeout(self.limits.connect_timeout, self.open()).await;
-            let err = match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the connection or its TLS handshake timed out");
+            let err = match opened.unwrap_or_else(|_| Err(timed_out())) {
                 Ok((connection, merger)) => {
                     merger.positions().clone_into(&mut self.progress.lock().positions);
                     tracing::info!(sink = self.id, "log sink is connected");

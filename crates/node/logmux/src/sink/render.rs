@@ -13,9 +13,9 @@ use crate::mux::Core;
 
 /// The most processes whose names and prefixes are cached.
 const CACHE_SIZE: usize = 1000;
-/// RFC 5425 recommends that receivers accept this much. At a longer message, Loki's receiver closes the connection, and so
-/// loses the messages behind it.
-const MAX_MESSAGE_BYTES: usize = 8192;
+/// By default, rsyslog cuts a message after 8,096 bytes. Above 8,192, Loki's receiver closes the connection, and so loses the
+/// messages behind it.
+const MAX_MESSAGE_BYTES: usize = 8000;
 /// Even after a very long prefix, a message has room for this much of its line.
 const MIN_PART_BYTES: usize = 1024;
 

@@ -107,7 +107,7 @@ async fn a_long_line_arrives_whole_in_messages_that_every_receiver_accepts() {
     job.log("end");
 
     let messages = octet_frames(wait_for_text(&server, " - end").await.as_bytes());
-    assert!(messages.iter().all(|message| message.len() <= 8192 && message.starts_with("<190>1 ")));
+    assert!(messages.iter().all(|message| message.len() <= 8096 && message.starts_with("<190>1 ")));
     assert_eq!(messages.iter().map(|message| last_word(message)).collect::<String>(), line + "end");
 }
 
