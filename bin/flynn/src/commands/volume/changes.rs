@@ -183,7 +183,7 @@ pub(super) async fn restore(controller: &Client, app: &str, arguments: &Argument
 
 /// Attaches each volume to the job with its number, and waits until the jobs run on them.
 ///
-/// All are attached first, because a job may not start on one restored volume and one present one.
+/// All are attached first, because an app might fail on one restored volume and one present one.
 pub(super) async fn switch(controller: &Client, app: &str, changes: &[(Volume, u32)]) -> Result<(), Failure> {
     let volumes = controller.app_volumes(app).await?;
     let jobs = controller.jobs(app).await?;
