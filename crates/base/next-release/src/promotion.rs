@@ -28,9 +28,10 @@ pub fn promoted(source: &App, code: &Release, target: &App, previous: &Release) 
 
     let mut release = next(target, Some(&base), &Changes::default(), "", &build, code.artifact_ids.clone());
     for (kind, process) in release.processes.iter_mut().filter(|(kind, _)| build.process_types.contains_key(*kind)) {
-        // Without arguments, the source runs the image's own command. The target may have chosen another one.
+        // Without arguments, the source runs the image's own command. The target may have chosen another one, but the
+        // arguments of a project's app may also just repeat those of its old image.
         let args = &code.processes[kind].args;
-        if !args.is_empty() || !is_dockerfile(code) {
+        if !args.is_empty() || !is_dockerfile(code) || previous.meta.contains_key(IMAGE_SETTINGS) {
             process.args.clone_from(args);
         }
     }
@@ -97,6 +98,10 @@ mod tests {
 
         let commands: Vec<_> = release.processes.values().filter_map(|process| process.args.last()).collect();
         assert_eq!(commands, ["migrate", "serve", "new"]);
+
+        let mut of_project = production;
+        of_project.meta.insert(IMAGE_SETTINGS.to_owned(), "{}".to_owned());
+        assert!(promoted(&app("staging"), &staging, &app("shop"), &of_project).processes["web"].args.is_empty());
     }
 
     #[test]
