@@ -42,11 +42,12 @@ impl Pool {
     pub(super) fn take(&self, backend: u64, check: StaleCheck) -> Option<Connection> {
         let mut backends = self.backends.borrow_mut();
         let idle = &mut backends.get_mut(&backend)?.idle;
-        let may_take =
-            |idle: &IdleConnection| check == StaleCheck::Cached || idle.since.elapsed() < SAFE_IDLE_THRESHOLD;
-        let newest = || if may_take(idle.back()?) { idle.pop_back() } else { None };
-        let mut connections = std::iter::from_fn(newest).map(|idle| idle.connection);
-        connections.find(|connection| !connection.is_stale(check))
+        let newest = std::iter::from_fn(|| idle.pop_back()).find(|idle| !idle.connection.is_stale(check))?;
+
+        // A connection that is too old is closed, because the caller opens another. Otherwise, rare requests would pile up
+        // connections, and an app that serves one connection at a time would keep waiting on the old one.
+        let is_too_old = check == StaleCheck::Syscall && newest.since.elapsed() >= SAFE_IDLE_THRESHOLD;
+        (!is_too_old).then_some(newest.connection)
     }
 
     /// Keeps a connection whose response was read to its end.

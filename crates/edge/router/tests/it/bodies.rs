@@ -1,10 +1,12 @@
 //! Bodies, targets, streaming, and the connections they come on.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_router::{Limits, Settings};
 use flynn_types::router::Route;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Mutex;
 
 use crate::backend::Backend;
 use crate::rig::{Rig, eventually, members, resident_bytes, route, settings, within};
@@ -122,6 +124,31 @@ async fn a_post_avoids_a_connection_that_a_busy_app_may_be_about_to_close() {
     let response = client.round_trip("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 1\r\n\r\nx").await;
 
     assert_eq!((response.status, backend.connections()), (200, 3));
+}
+
+#[tokio::test]
+async fn a_form_sent_after_a_pause_reaches_an_app_that_serves_one_connection_at_a_time() {
+    let turn = Arc::new(Mutex::new(()));
+    let backend = Backend::scripted(move |mut backend| {
+        let turn = Arc::clone(&turn);
+        async move {
+            let _turn = turn.lock().await;
+            backend.head_of_request().await;
+            backend.send("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nb").await;
+
+            // The app waits for a further request until the router closes the connection.
+            let _ = backend.stream.read_u8().await;
+        }
+    })
+    .await;
+    let rig = rig_of(&backend).await;
+    let mut client = rig.client().await;
+    assert_eq!(client.get("example.com", "/form").await.text(), "b");
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+
+    let response = client.round_trip("POST /form HTTP/1.1\r\nHost: example.com\r\nContent-Length: 0\r\n\r\n").await;
+
+    assert_eq!((response.status, backend.connections()), (200, 2));
 }
 
 #[tokio::test]

@@ -50,8 +50,8 @@ pub(crate) struct PoolReturn {
 pub(crate) enum StaleCheck {
     /// Trusts the runtime's last readiness event. Free, but misses a close that has only just arrived.
     Cached,
-    /// Always asks the kernel, which is worth a system call for a request that may not be retried. The pool also passes over
-    /// connections that the backend may be about to close.
+    /// Always asks the kernel, which is worth a system call for a request that may not be retried. The pool also drops
+    /// a connection that the backend may be about to close.
     Syscall,
 }
 
