@@ -23,8 +23,9 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_RETRIES: u32 = 3;
 /// Maximum size of the headers of one HTTP/2 response, in bytes.
 const MAX_HTTP2_HEADER_BYTES: u32 = 256 * 1024;
-/// How much a backend may send on one HTTP/2 stream before the client has read it. The router holds that in memory.
-const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+/// How much a backend may send on one HTTP/2 stream before the client has read it. The router holds that in memory for
+/// each paused download, so it is no more than one read from an HTTP/1 backend.
+const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// The largest window of HTTP/2.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Many clients share a connection. With at most this many, those that stop reading cannot use up its window.

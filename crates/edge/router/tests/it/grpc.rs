@@ -237,8 +237,9 @@ async fn paused_downloads_do_not_stop_the_others_on_their_connection() {
     .await;
     let rig = rig_of(&[backend.address]).await;
 
+    // Together, their windows exceed the 5 MB that hyper gives a connection by default.
     let mut paused = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..50 {
         let mut client = rig.client().await;
         client.send("GET / HTTP/1.1\r\nHost: a.org\r\n\r\n").await;
         assert_eq!(client.head().await.status, 200);
@@ -247,6 +248,24 @@ async fn paused_downloads_do_not_stop_the_others_on_their_connection() {
 
     assert_eq!(rig.client().await.get("a.org", "/").await.body.len(), SIZE);
     assert_eq!(backend.connections(), 1);
+}
+
+#[tokio::test]
+async fn a_download_gets_only_a_little_ahead_of_its_visitor() {
+    // The backend responds with the number of bytes that the router lets it send before the visitor has read any.
+    let backend = Http2Backend::new(async |_request, mut response: Responder| {
+        let mut body = response.send_response(Response::new(()), false).expect("the stream is open");
+        body.reserve_capacity(16 << 20);
+        body.send_data(body.capacity().to_string().into(), true).expect("the stream is open");
+    })
+    .await;
+    let rig = rig_of(&[backend.address]).await;
+
+    // The first request may arrive before the router has widened the window of the connection.
+    rig.client().await.get("a.org", "/").await;
+    let allowed = rig.client().await.get("a.org", "/").await.text();
+
+    assert_eq!(allowed.parse(), Ok(128 * 1024));
 }
 
 #[tokio::test]
