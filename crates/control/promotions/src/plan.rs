@@ -114,10 +114,28 @@ fn warnings(source: &App, code: &Release, target: &App, next: &Release) -> Vec<S
         warnings.push(format!("The build has probably compiled in the values that {source} has for {names}."));
     }
 
+    let untested = untested_commands(code, next);
+    if !untested.is_empty() {
+        let kinds = untested.join(", ");
+        warnings.push(format!("{target} keeps commands of its own, which {source} does not run, for: {kinds}."));
+    }
+
     if code.meta.get(SCHEDULES_DIGEST) != next.meta.get(SCHEDULES_DIGEST) {
         warnings.push(format!("The schedules of app.json are not promoted: check `flynn -a {target} cron`."));
     }
     warnings
+}
+
+/// Returns the process types in which the target of a Dockerfile's image keeps a command that the source does not have.
+fn untested_commands<'a>(code: &Release, next: &'a Release) -> Vec<&'a str> {
+    let mut kinds = Vec::new();
+    for (kind, process) in &next.processes {
+        let is_tested = code.processes.get(kind).is_some_and(|tested| tested.args == process.args);
+        if !is_tested && !process.args.is_empty() {
+            kinds.push(kind.as_str());
+        }
+    }
+    kinds
 }
 
 /// Front-end tools write the variables with these prefixes into the files that they build.

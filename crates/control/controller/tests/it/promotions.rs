@@ -31,6 +31,26 @@ async fn a_developer_promotes_the_build_and_the_target_keeps_its_variables() {
 }
 
 #[tokio::test]
+async fn a_promotion_of_a_dockerfile_names_the_commands_that_the_source_has_not_tested() {
+    let (company, mut staged) = with_staging().await;
+    let mut live = staged.clone();
+    live.app_id.clone_from(&company.release.app_id);
+    live.artifact_ids.clone_from(&company.release.artifact_ids);
+    staged.processes.remove("worker");
+    staged.processes.get_mut("web").unwrap().args.clear();
+    for (app, mut release) in [("staging", staged), ("shop", live)] {
+        release.id.clear();
+        release.meta.insert("slugrunner.stack".into(), "container".into());
+        let release: Release = company.controller.post("/releases", &json!(release)).await.json();
+        company.controller.put(&format!("/apps/{app}/release"), &json!({ "id": release.id })).await.says(200, "");
+    }
+
+    let plan = company.controller.get("/apps/shop/promotion?from=staging").await;
+
+    plan.says(200, "shop keeps commands of its own, which staging does not run, for: web, worker.");
+}
+
+#[tokio::test]
 async fn a_service_of_a_compose_file_is_not_promoted_without_its_command() {
     let (company, mut staged) = with_staging().await;
     staged.id.clear();
