@@ -35,6 +35,10 @@ pub struct Limits {
     pub pooled_per_backend: usize,
     /// Idle timeout of a backend connection.
     pub pooled_idle: Duration,
+    /// A request that may not be retried, such as a POST, takes no backend connection that has been idle for this long.
+    /// App servers close idle connections after as little as two seconds, and a request that crosses the close is lost.
+    /// A new connection also proves that the backend's host is still reachable.
+    pub pooled_idle_without_retry: Duration,
     /// Grace period for requests in flight on shutdown, and for idle client connections after a handover.
     pub drain: Duration,
     /// How long a worker's event loop may stall. Zero disables the watchdog.
@@ -83,6 +87,7 @@ impl Default for Limits {
             proxy_header: Duration::from_secs(10),
             pooled_per_backend: 256,
             pooled_idle: Duration::from_secs(60),
+            pooled_idle_without_retry: Duration::from_secs(1),
             drain: Duration::from_secs(20),
             worker_stall: Duration::from_secs(10),
             drain_handed_over: Duration::from_secs(3600),

@@ -52,7 +52,7 @@ async fn run(start: WorkerConfig) {
     let WorkerConfig { shared, sockets, heartbeat, listeners, tickets, changed, tcp_ports, index, worker_count } =
         start;
     let worker = Rc::new(Worker {
-        pool: Rc::new(Pool::new(shared.settings.limits.pooled_per_backend)),
+        pool: Rc::new(Pool::new(&shared.settings.limits)),
         tasks: TaskTracker::new(),
         slots: Arc::new(Semaphore::new(shared.settings.limits.connections)),
         shared,

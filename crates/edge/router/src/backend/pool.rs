@@ -9,17 +9,15 @@ use tokio::time::Instant;
 
 use super::h2c_pool::H2cPool;
 use super::http1::{Connection, StaleCheck};
+use crate::Limits;
 use crate::backend::health::Backend;
-
-/// A request that may not be retried takes no connection that has been idle for longer. App servers close idle connections after
-/// as little as two seconds, and a request that crosses the close is lost.
-const SAFE_IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Idle HTTP/1 connections by backend, newest last, and the HTTP/2 connections.
 #[derive(Default)]
 pub(crate) struct Pool {
     backends: RefCell<HashMap<u64, IdleConnections>>,
     per_backend: usize,
+    idle_without_retry: Duration,
     pub(super) h2c: H2cPool,
 }
 
@@ -34,8 +32,12 @@ struct IdleConnection {
 }
 
 impl Pool {
-    pub(crate) fn new(per_backend: usize) -> Self {
-        Self { per_backend, ..Self::default() }
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            per_backend: limits.pooled_per_backend,
+            idle_without_retry: limits.pooled_idle_without_retry,
+            ..Self::default()
+        }
     }
 
     /// Returns the most recently used connection that is not stale. Drops the stale ones that it skips.
@@ -46,7 +48,7 @@ impl Pool {
 
         // A connection that is too old is closed, because the caller opens another. Otherwise, rare requests would pile up
         // connections, and an app that serves one connection at a time would keep waiting on the old one.
-        let is_too_old = check == StaleCheck::Syscall && newest.since.elapsed() >= SAFE_IDLE_THRESHOLD;
+        let is_too_old = check == StaleCheck::Syscall && newest.since.elapsed() >= self.idle_without_retry;
         (!is_too_old).then_some(newest.connection)
     }
 

@@ -94,19 +94,11 @@ impl RetryLoop<'_> {
                 continue;
             };
             let backend = Arc::clone(&in_flight.0);
-            let mut pooled = if only_fresh {
+            let pooled = if only_fresh {
                 None
             } else {
                 Lease::pooled(&self.worker.pool, &backend, self.route.protocol, stale_check)
             };
-            // A request that cannot be abandoned must not wait on a dead host. Only a new connection proves that the
-            // host is reachable.
-            if self.route.protocol == BackendProtocol::Http1
-                && !head.method.is_safe()
-                && backend.silent_for() >= IDLE_THRESHOLD
-            {
-                pooled = None;
-            }
             let reused = pooled.is_some();
             let connected = match pooled {
                 Some(lease) => Some(lease),

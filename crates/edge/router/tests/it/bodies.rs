@@ -111,19 +111,23 @@ async fn a_connection_that_its_backend_closed_costs_no_request() {
     }
 }
 
+/// A router that treats each idle connection as if a pause had passed since its last response.
+async fn rig_after_a_pause(backend: &Backend) -> Rig {
+    let limits = Limits { pooled_idle_without_retry: Duration::ZERO, ..Limits::default() };
+    let settings = Settings { limits, ..settings() };
+    Rig::with(settings, vec![route("example.com", "s")], vec![members("s", &[backend.address])]).await
+}
+
 #[tokio::test]
-async fn a_post_avoids_a_connection_that_a_busy_app_may_be_about_to_close() {
+async fn a_post_avoids_a_connection_that_the_app_may_be_about_to_close() {
     let backend = Backend::named("b").await;
-    let rig = rig_of(&backend).await;
+    let rig = rig_after_a_pause(&backend).await;
     let mut client = rig.client().await;
     assert_eq!(client.get("example.com", "/").await.text(), "b");
-    tokio::time::sleep(Duration::from_millis(1100)).await;
 
-    // An upgrade has a connection of its own, so the app responds while the first connection stays idle.
-    assert_eq!(rig.client().await.round_trip(crate::upgrades::UPGRADE).await.status, 200);
     let response = client.round_trip("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 1\r\n\r\nx").await;
 
-    assert_eq!((response.status, backend.connections()), (200, 3));
+    assert_eq!((response.status, backend.connections()), (200, 2));
 }
 
 #[tokio::test]
@@ -141,10 +145,9 @@ async fn a_form_sent_after_a_pause_reaches_an_app_that_serves_one_connection_at_
         }
     })
     .await;
-    let rig = rig_of(&backend).await;
+    let rig = rig_after_a_pause(&backend).await;
     let mut client = rig.client().await;
     assert_eq!(client.get("example.com", "/form").await.text(), "b");
-    tokio::time::sleep(Duration::from_millis(1100)).await;
 
     let response = client.round_trip("POST /form HTTP/1.1\r\nHost: example.com\r\nContent-Length: 0\r\n\r\n").await;
 
