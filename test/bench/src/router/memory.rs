@@ -18,7 +18,7 @@ const GOAL_KB: f64 = 10.0;
 pub(crate) fn websockets(testbed: &Testbed, table: &mut Table) -> anyhow::Result<()> {
     let figures = testbed.proxies.iter().map(each_kb).collect::<anyhow::Result<Vec<_>>>()?;
     let Some((ours, others)) = figures.split_last() else { return Ok(()) };
-    table.bound("memory of an idle WebSocket (KB)", *ours, GOAL_KB);
+    table.bound("idle: memory of a WebSocket (KB)", *ours, GOAL_KB);
     for (proxy, theirs) in testbed.proxies.iter().zip(others) {
         let theirs = format!("{} {theirs:.2}", proxy.name);
         table.note("memory of an idle WebSocket (KB)", &format!("{ours:.2}"), &theirs);
