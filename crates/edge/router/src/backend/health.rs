@@ -99,11 +99,12 @@ impl Backend {
         }
     }
 
-    /// Whether it gets no new requests.
+    /// Whether a request or a tunnel is in flight.
     pub(crate) fn has_requests(&self) -> bool {
         self.load.load(Ordering::SeqCst) > 0
     }
 
+    /// Whether it gets no new requests.
     pub(crate) fn is_removed(&self) -> bool {
         self.removed.load(Ordering::Relaxed)
     }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::h2c_pool::H2cPool;
 use super::http1::{Connection, StaleCheck};
+use super::reachability::IDLE_THRESHOLD;
 use crate::Limits;
 use crate::backend::health::Backend;
 
@@ -66,14 +67,17 @@ impl Pool {
         idle.push_back(IdleConnection { connection, since: Instant::now() });
     }
 
-    /// Closes connections that are stale or were idle for `limit`, and those to removed backends.
+    /// Closes connections that are stale or were idle for `limit`, and those to removed or stalled backends.
     pub(crate) fn expire(&self, limit: Duration) {
         let now = Instant::now();
         self.backends.borrow_mut().retain(|_, entry| {
             entry
                 .idle
                 .retain(|idle| !idle.connection.is_stale(StaleCheck::Cached) && now.duration_since(idle.since) < limit);
-            !entry.idle.is_empty() && !entry.backend.is_removed()
+
+            // An app that serves one connection at a time may be waiting on an idle one, while a request waits on another.
+            let is_stalled = entry.backend.has_requests() && entry.backend.silent_for() >= IDLE_THRESHOLD;
+            !entry.idle.is_empty() && !entry.backend.is_removed() && !is_stalled
         });
         self.h2c.expire(limit);
     }
