@@ -32,6 +32,10 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
 
     let counts = store::formation::current_counts(sql, target).await?;
     let mut warnings = warnings(source, &code, target, &next);
+    let replaced = replaced_commands(&previous, &next).join(", ");
+    if !replaced.is_empty() {
+        warnings.push(format!("The commands of {} replace those of {} for: {replaced}.", source.name, target.name));
+    }
     if let Some(counts) = &counts {
         // A promotion is usually typed in the checkout of the source.
         let for_target = |text: &str| text.replace(" scale ", &format!(" -a {} scale ", target.name));
@@ -44,9 +48,10 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
     let [source_commit, target_commit] =
         [&code, &previous].map(|release| release.meta.get(release_meta::COMMIT).cloned().unwrap_or_default());
     let builds = store::build::of_app(sql, source.uuid()?).await?;
+    let has_code = previous.artifact_ids == code.artifact_ids && commands(&previous).eq(commands(&next));
     let plan = PromotionPlan {
         // After a first job has failed, the app has the release but no formation.
-        is_current: previous.artifact_ids == code.artifact_ids && counts.is_some(),
+        is_current: has_code && counts.is_some(),
         commits: commits_between(&builds, &target_commit, &source_commit),
         has_release_command: next.processes.contains_key(RELEASE_PHASE) && previous.artifact_ids != code.artifact_ids,
         release: code.id,
@@ -136,6 +141,23 @@ fn untested_commands<'a>(code: &Release, next: &'a Release) -> Vec<&'a str> {
         }
     }
     kinds
+}
+
+/// Returns the process types whose present command the promotion replaces.
+fn replaced_commands<'a>(previous: &'a Release, next: &Release) -> Vec<&'a str> {
+    let mut kinds = Vec::new();
+    for (kind, args) in commands(previous) {
+        if next.processes.get(kind).is_some_and(|process| process.args != args) {
+            kinds.push(kind);
+        }
+    }
+    kinds
+}
+
+/// Returns the process types that have a command of their own, each with that command.
+fn commands(release: &Release) -> impl Iterator<Item = (&str, &[String])> {
+    let all = release.processes.iter().map(|(kind, process)| (kind.as_str(), process.args.as_slice()));
+    all.filter(|(_, args)| !args.is_empty())
 }
 
 /// Front-end tools write the variables with these prefixes into the files that they build.

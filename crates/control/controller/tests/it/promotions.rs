@@ -2,6 +2,7 @@
 
 use flynn_test_controller::{Company, MARKER};
 use flynn_types::controller::{App, Release};
+use flynn_types::promotion::PromotionPlan;
 use serde_json::json;
 
 /// Adds the app `staging` to the team of `shop`, and returns its release.
@@ -48,6 +49,30 @@ async fn a_promotion_of_a_dockerfile_names_the_commands_that_the_source_has_not_
     let plan = company.controller.get("/apps/shop/promotion?from=staging").await;
 
     plan.says(200, "shop keeps commands of its own, which staging does not run, for: web, worker.");
+}
+
+#[tokio::test]
+async fn a_changed_command_is_promoted_without_a_new_build_and_the_plan_names_it() {
+    let (company, mut staged) = with_staging().await;
+    let mut live = staged.clone();
+    live.app_id.clone_from(&company.release.app_id);
+    staged.processes.get_mut("web").unwrap().args = vec!["serve".to_owned()];
+    let set_release = async |app: &str, mut release: Release| {
+        release.id.clear();
+        let release: Release = company.controller.post("/releases", &json!(release)).await.json();
+        company.controller.put(&format!("/apps/{app}/release"), &json!({ "id": release.id })).await.says(200, "");
+        let formation = json!({ "processes": { "web": 0 } });
+        company.controller.put(&format!("/apps/{app}/formations/{}", release.id), &formation).await.says(200, "");
+    };
+    set_release("shop", live).await;
+    let unchanged: PromotionPlan = company.controller.get("/apps/shop/promotion?from=staging").await.json();
+    assert!(unchanged.is_current);
+
+    set_release("staging", staged).await;
+    let plan: PromotionPlan = company.controller.get("/apps/shop/promotion?from=staging").await.json();
+
+    assert!(!plan.is_current);
+    assert_eq!(plan.warnings, ["The commands of staging replace those of shop for: web."]);
 }
 
 #[tokio::test]
