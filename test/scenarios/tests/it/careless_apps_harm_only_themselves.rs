@@ -16,8 +16,9 @@ const WELL_BEHAVED: &str = r#"
 while sleep 0.2; do psql -qc 'INSERT INTO orders VALUES (1)' && echo written || echo FAILED; done"#;
 
 /// Tries to open more connections than the server has. They end after ten minutes, like all loads here.
+/// Each pgbench has one connection, because one that is refused a connection closes its others.
 const LEAK: &str = r#"echo '\sleep 600 s' >/tmp/idle
-for i in $(seq 60); do pgbench -n -c 10 -t 1 -f /tmp/idle & sleep 0.2; done; sleep 600"#;
+for i in $(seq 600); do pgbench -n -c 1 -t 1 -f /tmp/idle & sleep 0.1; done; sleep 600"#;
 const OPEN_TRANSACTION: &str = "psql -c BEGIN -c 'ALTER TABLE things ADD more int' -c 'SELECT pg_sleep(600)'";
 const FORK: &str = "timeout 600 sh -c 'while :; do (while :; do sleep 600 & done) 2>&1; sleep 1; done'";
 const FLOOD: &str = "yes $(seq 200) | head -c 300000000; echo; echo flooded; sleep 600";
@@ -90,7 +91,6 @@ fn it_leaks_connections(shell: &Repository<'_>, host: Host<'_>) {
     shell.run("flynn -a careless scale leak=1");
     let warning = Report::wait_for_warning(host, "the database of careless has used up its connections").unwrap();
 
-    // A pgbench that is refused one connection closes its others, so a few are free again until the next one has started.
     wait_for_output(shell, "flynn -a careless pg info", "100 of 100");
     wait_for_output(shell, &psql("careless", "SELECT 1"), "too many connections for role");
 
