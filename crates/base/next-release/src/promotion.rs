@@ -33,6 +33,9 @@ pub fn promoted(source: &App, code: &Release, target: &App, previous: &Release) 
         let args = &code.processes[kind].args;
         if !args.is_empty() || !is_dockerfile(code) || previous.meta.contains_key(IMAGE_SETTINGS) {
             process.args.clone_from(args);
+            // The controller would put these older forms of the target's command over the new one.
+            process.deprecated_entrypoint.clear();
+            process.deprecated_cmd.clear();
         }
     }
     for key in KEYS_OF_CODE.into_iter().chain([release_meta::GIT, STACK, IMAGE_SETTINGS]) {
@@ -102,6 +105,21 @@ mod tests {
         let mut of_project = production;
         of_project.meta.insert(IMAGE_SETTINGS.to_owned(), "{}".to_owned());
         assert!(promoted(&app("staging"), &staging, &app("shop"), &of_project).processes["web"].args.is_empty());
+    }
+
+    #[test]
+    fn a_promotion_replaces_a_command_in_the_older_form() {
+        let staging = pushed("staging", None, "new", &["web"]);
+        let mut production = pushed("shop", None, "old", &["web"]);
+        let old = production.processes.get_mut("web").unwrap();
+        old.deprecated_entrypoint = vec!["/app".to_owned()];
+        old.deprecated_cmd = vec!["old".to_owned()];
+
+        let mut release = promoted(&app("staging"), &staging, &app("shop"), &production);
+        let web = release.processes.get_mut("web").unwrap();
+        web.normalize();
+
+        assert_eq!(web.args, staging.processes["web"].args);
     }
 
     #[test]

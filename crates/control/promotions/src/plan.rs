@@ -33,7 +33,7 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
     let counts = store::formation::current_counts(sql, target).await?;
     let mut warnings = warnings(source, &code, target, &next);
     let replaced = replaced_commands(&previous, &next).join(", ");
-    if !replaced.is_empty() {
+    if !replaced.is_empty() && !previous.artifact_ids.is_empty() {
         warnings.push(format!("The commands of {} replace those of {} for: {replaced}.", source.name, target.name));
     }
     if let Some(counts) = &counts {
@@ -48,7 +48,8 @@ pub(crate) async fn plan(sql: &mut PgConnection, source: &App, target: &App) -> 
     let [source_commit, target_commit] =
         [&code, &previous].map(|release| release.meta.get(release_meta::COMMIT).cloned().unwrap_or_default());
     let builds = store::build::of_app(sql, source.uuid()?).await?;
-    let has_code = previous.artifact_ids == code.artifact_ids && commands(&previous).eq(commands(&next));
+    let has_same_types = previous.processes.keys().eq(next.processes.keys());
+    let has_code = previous.artifact_ids == code.artifact_ids && has_same_types && replaced.is_empty();
     let plan = PromotionPlan {
         // After a first job has failed, the app has the release but no formation.
         is_current: has_code && counts.is_some(),
@@ -146,18 +147,12 @@ fn untested_commands<'a>(code: &Release, next: &'a Release) -> Vec<&'a str> {
 /// Returns the process types whose present command the promotion replaces.
 fn replaced_commands<'a>(previous: &'a Release, next: &Release) -> Vec<&'a str> {
     let mut kinds = Vec::new();
-    for (kind, args) in commands(previous) {
-        if next.processes.get(kind).is_some_and(|process| process.args != args) {
-            kinds.push(kind);
+    for (kind, present) in &previous.processes {
+        if next.processes.get(kind).is_some_and(|process| process.args != present.args) {
+            kinds.push(kind.as_str());
         }
     }
     kinds
-}
-
-/// Returns the process types that have a command of their own, each with that command.
-fn commands(release: &Release) -> impl Iterator<Item = (&str, &[String])> {
-    let all = release.processes.iter().map(|(kind, process)| (kind.as_str(), process.args.as_slice()));
-    all.filter(|(_, args)| !args.is_empty())
 }
 
 /// Front-end tools write the variables with these prefixes into the files that they build.

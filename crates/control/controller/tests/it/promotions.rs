@@ -54,9 +54,10 @@ async fn a_promotion_of_a_dockerfile_names_the_commands_that_the_source_has_not_
 #[tokio::test]
 async fn a_changed_command_is_promoted_without_a_new_build_and_the_plan_names_it() {
     let (company, mut staged) = with_staging().await;
+    staged.meta.insert("slugrunner.stack".into(), "container".into());
+    staged.processes.get_mut("web").unwrap().args.clear();
     let mut live = staged.clone();
     live.app_id.clone_from(&company.release.app_id);
-    staged.processes.get_mut("web").unwrap().args = vec!["serve".to_owned()];
     let set_release = async |app: &str, mut release: Release| {
         release.id.clear();
         let release: Release = company.controller.post("/releases", &json!(release)).await.json();
@@ -64,15 +65,19 @@ async fn a_changed_command_is_promoted_without_a_new_build_and_the_plan_names_it
         let formation = json!({ "processes": { "web": 0 } });
         company.controller.put(&format!("/apps/{app}/formations/{}", release.id), &formation).await.says(200, "");
     };
+    set_release("staging", staged.clone()).await;
     set_release("shop", live).await;
     let unchanged: PromotionPlan = company.controller.get("/apps/shop/promotion?from=staging").await.json();
     assert!(unchanged.is_current);
 
+    for process in staged.processes.values_mut() {
+        process.args = vec!["serve".to_owned()];
+    }
     set_release("staging", staged).await;
     let plan: PromotionPlan = company.controller.get("/apps/shop/promotion?from=staging").await.json();
 
     assert!(!plan.is_current);
-    assert_eq!(plan.warnings, ["The commands of staging replace those of shop for: web."]);
+    assert_eq!(plan.warnings, ["The commands of staging replace those of shop for: web, worker."]);
 }
 
 #[tokio::test]
