@@ -30,9 +30,6 @@ Options:
   --json                     as JSON
 ";
 
-/// Linux calls this `MAX_ARG_STRLEN`.
-const VARIABLE_LIMIT_BYTES: usize = 128 << 10;
-
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
     let controller = context.controller().await?;
@@ -45,9 +42,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             });
             let from_file = arguments.value("--file").map(read_env_file).transpose()?.into_iter().flatten();
             let variables = from_file.map(|(name, value)| Ok((name, Some(value)))).chain(variables);
-            let variables = variables.collect::<Result<Vec<_>, _>>()?;
-            check_lengths(&variables)?;
-            change(context, arguments, variables).await
+            change(context, arguments, variables.collect::<Result<_, _>>()?).await
         }
         ["unset"] => {
             let names = arguments.values("<var>").into_iter();
@@ -80,17 +75,6 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             output::print(&variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>())
         }
     }
-}
-
-fn check_lengths(variables: &[(String, Option<String>)]) -> Result<(), Failure> {
-    for (name, value) in variables {
-        let length = name.len() + "=".len() + value.as_ref().map_or(0, String::len);
-        if length >= VARIABLE_LIMIT_BYTES {
-            let reason = "Linux starts no program with a variable of 128 KiB or more, including its name";
-            return Err(Failure::new(format!("{name} is too long: {reason}")));
-        }
-    }
-    Ok(())
 }
 
 fn read_env_file(path: &str) -> Result<Vec<(String, String)>, Failure> {

@@ -96,7 +96,8 @@ async fn a_variable_that_no_job_could_start_with_is_refused() {
     };
 
     set(131_067).await.assert_eq(0, "", "Created release UUID.\n");
-    let reason = "BIG is too long: Linux starts no program with a variable of 128 KiB or more, including its name\n";
+    let reason = "validation_error: env must have a shorter BIG: \
+                  Linux starts no program with a variable of 128 KiB or more, including its name\n";
     set(131_068).await.assert_eq(1, "", reason);
 }
 

@@ -18,4 +18,5 @@ pub use current::{of_app, set_current};
 pub use delete::{delete, supersede};
 pub(crate) use privileges::Granted;
 pub(crate) use rules::check_job;
+pub use rules::check_variable_lengths;
 pub use services::MAX_SERVICE_LIST_BYTES;

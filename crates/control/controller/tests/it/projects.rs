@@ -68,6 +68,17 @@ async fn a_file_takes_in_an_app_of_its_own_team_only_with_approval_and_never_ano
 }
 
 #[tokio::test]
+async fn a_file_with_an_oversized_variable_is_refused_before_anything_is_created() {
+    let company = Company::new().await;
+    let developer = company.member("developer", "web", "developer").await;
+    let file = format!("{BLOG}env.BUNDLE = '{}'", "x".repeat(128 << 10));
+
+    developer.post("/projects", request(&file)).await.says(400, "must have a shorter BUNDLE");
+
+    assert_eq!(developer.get("/projects").await.json::<Value>(), json!([]));
+}
+
+#[tokio::test]
 async fn an_apply_that_fails_at_its_last_step_goes_back() {
     let company = Company::new().await;
     let developer = company.member("developer", "web", "developer").await;

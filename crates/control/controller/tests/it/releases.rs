@@ -227,6 +227,31 @@ async fn an_app_keeps_its_privileges_but_only_system_apps_get_new_ones() {
 }
 
 #[tokio::test]
+async fn an_oversized_variable_is_refused_unless_it_comes_from_a_backup() {
+    let controller = Controller::start().await;
+    let shop = controller.app("shop").await;
+    let long = "x".repeat(128 << 10);
+    let refusal = |field: &str| {
+        let reason = "Linux starts no program with a variable of 128 KiB or more, including its name";
+        format!("{field} must have a shorter BIG: {reason}")
+    };
+
+    let of_app = json!({ "app_id": shop.id, "env": { "BIG": long } });
+    controller.post("/releases", &of_app).await.error(400, &refusal("env"));
+    let of_type = json!({ "app_id": shop.id, "processes": { "web": { "env": { "BIG": long } } } });
+    controller.post("/releases", &of_type).await.error(400, &refusal("processes.web.env"));
+
+    let options = json!({ "files": { "/etc/large": { "base64": long } } }).to_string();
+    let with_file = json!({ "app_id": shop.id, "processes": { "web": { "env": { "FLYNN_JOB_OPTIONS": options } } } });
+    controller.post("/releases", &with_file).await.json::<Release>();
+
+    // The restored app can be changed, although it still has the variable.
+    let restored: Release = controller.post("/releases?restored=true", &of_app).await.json();
+    controller.put("/apps/shop/release", &json!({ "id": restored.id })).await.json::<Release>();
+    controller.post("/releases", &of_app).await.json::<Release>();
+}
+
+#[tokio::test]
 async fn a_service_belongs_to_the_app_that_declared_it_first() {
     let controller = Controller::start().await;
     let (shop, bank) = (controller.app("shop").await, controller.app("bank").await);

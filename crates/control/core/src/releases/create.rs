@@ -22,6 +22,7 @@ pub struct ReleaseOptions {
     /// The text for the history. If it is empty, the history says what has changed.
     pub description: String,
     /// The release keeps the privileges and services that it had in another cluster, if the caller is an administrator.
+    /// It also keeps variables that are too long.
     pub is_restored: bool,
     /// Hidden variables that have come from the present image get the values of the new one.
     pub follows_image: bool,
@@ -62,7 +63,7 @@ pub async fn create(api: &ApiState, caller: &Caller, release: Release, options: 
         artifacts::check_usable(change.sql(), caller, &app, &artifacts).await?;
     }
     audit::describe(access::describe(&present, &data.add_to(release.clone())));
-    check(&release, current.as_ref())?;
+    check(&release, current.as_ref(), &options)?;
 
     // An interim user's password in a stored release would be of no use to a backup.
     let sent = release.clone();
@@ -146,8 +147,9 @@ fn explain_insert_error(err: Error, id: ReleaseUuid) -> Error {
 }
 
 /// Refuses a release that could never run.
-fn check(release: &Release, current: Option<&Release>) -> Result<()> {
-    rules::first_problem(release, current).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
+fn check(release: &Release, current: Option<&Release>, options: &ReleaseOptions) -> Result<()> {
+    let first_problem = if options.is_restored { rules::first_problem_of_restored } else { rules::first_problem };
+    first_problem(release, current).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
 }
 
 /// Converts deprecated fields and fills in defaults.

@@ -16,12 +16,21 @@ pub(crate) fn check_job(job: &NewJob) -> Result<()> {
     first_job_problem(job).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
 }
 
+/// Refuses variables that are too long, for callers that will create the release only after much other work.
+pub fn check_variable_lengths(env: &BTreeMap<String, String>) -> Result<()> {
+    let mut problems = Problems::default();
+    problems.variable_lengths("env", env);
+    problems.0.into_iter().next().map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
+}
+
 /// Sets of devices that hosts know.
 const PROFILES: [&str; 3] = ["zfs", "kvm", "loop"];
 const PROTOCOLS: [&str; 2] = ["tcp", "udp"];
 const CHECKS: [&str; 3] = ["tcp", "http", "https"];
 /// Minimum memory with which a job starts, in bytes. Catches a missing unit, as in `memory=512`.
 const MIN_MEMORY: i64 = 1 << 20;
+/// Linux calls this `MAX_ARG_STRLEN`. It includes the variable's name, the `=` and the final zero byte.
+const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 /// A field, and why it is invalid.
 pub(crate) type Problem = (String, String);
@@ -29,8 +38,26 @@ pub(crate) type Problem = (String, String);
 /// Returns the first invalid field of `release`. Problems that the app's `current` release has too are ignored: setting
 /// an environment variable must not require fixing a process type that never ran.
 pub(super) fn first_problem(release: &Release, current: Option<&Release>) -> Option<Problem> {
-    let existing = current.map(problems).unwrap_or_default();
-    problems(release).into_iter().find(|problem| !existing.contains(problem))
+    first_new(problems, release, current).or_else(|| first_new(oversized_variables, release, current))
+}
+
+/// Like [`first_problem`], but allows oversized variables. Earlier versions stored those, so backups and exports may have them.
+pub(super) fn first_problem_of_restored(release: &Release, current: Option<&Release>) -> Option<Problem> {
+    first_new(problems, release, current)
+}
+
+fn first_new(find: fn(&Release) -> Vec<Problem>, release: &Release, current: Option<&Release>) -> Option<Problem> {
+    let existing = current.map(find).unwrap_or_default();
+    find(release).into_iter().find(|problem| !existing.contains(problem))
+}
+
+fn oversized_variables(release: &Release) -> Vec<Problem> {
+    let mut problems = Problems::default();
+    problems.variable_lengths("env", &release.env);
+    for (kind, process) in &release.processes {
+        problems.variable_lengths(&format!("processes.{kind}.env"), &process.env);
+    }
+    problems.0
 }
 
 fn problems(release: &Release) -> Vec<Problem> {
@@ -69,6 +96,17 @@ impl Problems {
                 self.add(field, "must not have a variable without a name");
             } else if name.contains('=') {
                 self.add(field, format!("must not have the variable {name:?}: no name of a variable contains ="));
+            }
+        }
+    }
+
+    fn variable_lengths(&mut self, field: &str, env: &BTreeMap<String, String>) {
+        for (name, value) in env {
+            // The options hold a project's mounted files. The container's init removes them before it starts the program.
+            let reaches_program = name != flynn_job_options::VARIABLE;
+            if reaches_program && name.len() + "=".len() + value.len() >= MAX_VARIABLE_BYTES {
+                let reason = "Linux starts no program with a variable of 128 KiB or more, including its name";
+                self.add(field, format!("must have a shorter {name}: {reason}"));
             }
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use flynn_core::app_data::attachments;
 use flynn_core::auth::Caller;
 use flynn_core::schedule_times::Times;
-use flynn_core::{ApiState, apps, domain};
+use flynn_core::{ApiState, apps, domain, releases};
 use flynn_project_file::{AppSpec, Domain, Reading};
 use flynn_project_plan::attachment_name;
 use flynn_project_types::Question;
@@ -84,6 +84,7 @@ fn check_settings(app: &mut AppSpec) -> Result<()> {
         *host = domain::canonical(host).map_err(|_| invalid("", format!("{host:?} is not a domain")))?;
         *path = format!("/{}", path.trim_matches('/')).trim_end_matches('/').to_owned();
     }
+    releases::check_variable_lengths(&app.env)?;
     for schedule in &app.schedules {
         Times::of(&live::new_schedule(schedule))?;
     }
