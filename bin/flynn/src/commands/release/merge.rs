@@ -7,8 +7,6 @@ use crate::failure::Failure;
 
 /// Fields of a process type that are merged key by key. All others are replaced.
 const MERGED_BY_KEY: [&str; 2] = ["env", "resources"];
-/// The controller would put these fields over new arguments.
-const OLDER_FORMS_OF_ARGS: [&str; 2] = ["entrypoint", "cmd"];
 
 /// Returns the release with the changes applied, where `null` removes a process type. With `clean`, only its image is retained.
 pub(super) fn merged(mut base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
@@ -26,6 +24,13 @@ pub(super) fn merged(mut base: Release, changes: &Value, clean: bool) -> Result<
     if clean {
         return Ok(Release { app_id: base.app_id, artifact_ids: base.artifact_ids, ..alone });
     }
+
+    for (kind, process) in &mut base.processes {
+        if !changes.get("processes").unwrap_or(&Value::Null)[kind]["args"].is_null() {
+            process.set_args(alone.processes[kind].args.clone());
+        }
+    }
+
     let Ok(Value::Object(mut release)) = serde_json::to_value(&base) else { return Ok(base) };
     for part in ["env", "meta"] {
         merge_keys(&mut release, part, changes.get(part));
@@ -33,9 +38,6 @@ pub(super) fn merged(mut base: Release, changes: &Value, clean: bool) -> Result<
     for (kind, process) in changes.get("processes").and_then(Value::as_object).into_iter().flatten() {
         let processes = object(&mut release, "processes");
         let existing = object(processes, kind);
-        if !process["args"].is_null() {
-            existing.retain(|part, _| !OLDER_FORMS_OF_ARGS.contains(&part.as_str()));
-        }
         for (part, value) in process.as_object().into_iter().flatten() {
             if MERGED_BY_KEY.contains(&part.as_str()) {
                 merge_keys(existing, part, Some(value));

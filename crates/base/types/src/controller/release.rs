@@ -101,10 +101,9 @@ impl ProcessType {
     /// Rewrites the older forms and fills in default resources, as the controller stores it.
     pub fn normalize(&mut self) {
         if !self.deprecated_entrypoint.is_empty() {
-            self.args.clone_from(&self.deprecated_entrypoint);
-        }
-        // The older forms stay in the stored release, so the next release arrives with `cmd` already in its arguments.
-        if !self.args.ends_with(&self.deprecated_cmd) || !self.deprecated_entrypoint.is_empty() {
+            self.args = [self.deprecated_entrypoint.as_slice(), &self.deprecated_cmd].concat();
+        } else if !self.args.ends_with(&self.deprecated_cmd) {
+            // The older forms stay in the stored release, so the next release arrives with `cmd` already in its arguments.
             self.args.extend(self.deprecated_cmd.iter().cloned());
         }
         if std::mem::take(&mut self.deprecated_data) && self.volumes.is_empty() {
