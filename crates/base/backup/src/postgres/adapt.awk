@@ -3,7 +3,7 @@
 # numbers.
 #
 # Appends the names of the objects that the dump creates to the file `objects`, as statements for replace.sql. Fails if the
-# SQL is not complete.
+# SQL is not complete. A restore may run this several times, so the file `left-out` remembers what has been reported.
 
 BEGIN {
   IDENTIFIER = "((\"[^\"]*\")+|[A-Za-z_\200-\377][A-Za-z0-9_$\200-\377]*)"
@@ -12,6 +12,8 @@ BEGIN {
   for (byte = 1; byte < 256; byte++) HEX[sprintf("%c", byte)] = sprintf("%02x", byte)
   schema = "public"
   owner = dumping_role = ENVIRON["DUMPING_ROLE"]
+  while ((getline earlier < "left-out") > 0) reported[earlier] = 1
+  close("left-out")
 }
 
 function refuse(reason) {
@@ -53,7 +55,9 @@ function scan(text,    token) {
 
 function leave_out(what) {
   is_left_out = 1
-  if (what != "" && !reported[what]++) print "Left out: " what "." > "/dev/stderr"
+  if (what == "" || reported[what]++) return
+  print "Left out: " what "." > "/dev/stderr"
+  print what >> "left-out"
 }
 
 # Some extensions are in the schema `public` of every database. If the dump expects one elsewhere, its functions get

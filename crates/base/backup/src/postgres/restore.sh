@@ -206,6 +206,7 @@ END
 cat >dump
 : >objects
 : >errors
+: >left-out
 unpack
 if [ ! -d dump ]; then decode; fi
 

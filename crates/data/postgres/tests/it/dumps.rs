@@ -371,8 +371,10 @@ async fn the_dump_of_a_server_with_logical_replication_is_restored() {
     for (file, mode) in [("custom", Mode::Default), ("custom", Mode::Parallel), ("plain", Mode::Replace)] {
         let (has_succeeded, messages) = target.try_restore(source.path(file).to_str().unwrap(), mode).await;
 
-        assert!(has_succeeded && messages.contains("Left out: subscriptions"), "{file}, {mode:?}: {messages}");
-        assert!(messages.contains("Left out: the publishing of all tables"), "{messages}");
+        assert!(has_succeeded, "{file}, {mode:?}: {messages}");
+        for note in ["Left out: subscriptions", "Left out: the publishing of all tables"] {
+            assert_eq!(messages.matches(note).count(), 1, "{file}, {mode:?}: {messages}");
+        }
         let comment = "SELECT obj_description(prpubid, 'pg_publication') FROM pg_publication_rel";
         assert_eq!(target.sql(comment).await, "stays");
         assert_eq!(target.sql("SELECT name FROM shelves").await, "Käse");
