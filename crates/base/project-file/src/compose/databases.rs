@@ -69,7 +69,8 @@ fn replace(reader: &mut Reader<'_>, name: &str, engine: Engine, node: &Node) {
         let database_names = replaced.database_names(app);
         let changed = replaced.redirect(app);
         let mut outdated = variables_with(app, &HOST_WORDS, |value| replaced.is_host(value));
-        if !depends && changed.is_empty() && outdated.is_empty() {
+        let has_former_host = !outdated.is_empty();
+        if !depends && changed.is_empty() && !has_former_host {
             continue;
         }
         app.databases.insert(name.to_owned());
@@ -80,7 +81,7 @@ fn replace(reader: &mut Reader<'_>, name: &str, engine: Engine, node: &Node) {
         if !changed.is_empty() {
             let list = Vec::from_iter(changed).join(", ");
             note(format!("{user} gets the variables of {name}, and these of its own are redirected there: {list}"));
-        } else if outdated.is_empty() {
+        } else if !has_former_host {
             note(format!("no variable of {user} names {name}, and that name no longer resolves: {advice}"));
         }
         if database_names.len() > 1 {
@@ -183,11 +184,14 @@ impl Replaced<'_> {
             let is_address = contains_any(name, &HOST_WORDS) && self.is_host(value);
             return is_address.then(|| self.reference("host") + &value[value.find(':').unwrap_or(value.len())..]);
         };
+        if !self.is_host(address) {
+            return None;
+        }
 
         let query = self.query(query);
         let [host, user, password, database] =
             ["host", "user", "password", "database"].map(|field| self.reference(field));
-        self.is_host(address).then(|| match self.engine {
+        Some(match self.engine {
             Engine::Redis => format!("{scheme}://default:{password}@{host}:6379{path}{query}"),
             _ if scheme.starts_with("jdbc:") => format!("{scheme}://{host}/{database}{query}"),
             Engine::Mysql => format!("{scheme}://{user}:{password}@{host}:3306/{database}{query}"),

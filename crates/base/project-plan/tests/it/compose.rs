@@ -197,6 +197,17 @@ fn the_plan_names_the_variables_that_will_not_work_with_a_managed_database() {
 }
 
 #[test]
+fn a_service_that_has_only_the_password_learns_that_the_name_of_a_managed_database_is_gone() {
+    let database = "{image: postgres, environment: [POSTGRES_PASSWORD=s3cret], x-flynn: {managed: true}}";
+    let mut project = Project::web(&format!("depends_on: [db]\n    environment: [PASSWORD=s3cret]\n  db: {database}"));
+
+    let notes = format!("{:?}", project.read().0.notes);
+
+    assert!(notes.contains("that name no longer resolves"), "{notes}");
+    assert!(notes.contains("former host or password of db in PASSWORD:"), "{notes}");
+}
+
+#[test]
 fn a_list_may_close_right_below_its_key() {
     let spread = Project::web("command: [\n      a,\n      b\n    ]").app("web");
     assert_eq!(spread.processes["app"].command, Project::web("command: [a, b]").app("web").processes["app"].command);
