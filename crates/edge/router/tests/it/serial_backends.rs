@@ -1,6 +1,8 @@
 //! Apps that serve one connection at a time, like Python's `HTTPServer` with HTTP/1.1.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use flynn_router::{Limits, Settings};
@@ -69,6 +71,30 @@ async fn a_visitor_sends_a_form_after_a_pause() {
     assert_eq!(client.get("example.com", "/form").await.text(), "b");
 
     assert_eq!(client.round_trip(FORM).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_form_after_a_pause_leaves_no_old_connection_behind() {
+    // This app answers all connections at once, so the router has no reason to suspend keep-alive.
+    let closed = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&closed);
+    let app = Backend::scripted(move |mut peer| {
+        let count = Arc::clone(&count);
+        async move {
+            while !peer.head_of_request().await.is_empty() {
+                peer.send(RESPONSE).await;
+            }
+            count.fetch_add(1, Ordering::SeqCst);
+        }
+    })
+    .await;
+    let rig = rig_of(app.address, Limits { pooled_idle_without_retry: Duration::ZERO, ..Limits::default() }).await;
+    let mut client = rig.client().await;
+    assert_eq!(client.get("example.com", "/form").await.text(), "b");
+
+    assert_eq!(client.round_trip(FORM).await.status, 200);
+
+    eventually((2, 1), async || (app.connections(), closed.load(Ordering::SeqCst))).await;
 }
 
 #[tokio::test]
