@@ -323,6 +323,26 @@ async fn an_early_response_does_not_stop_the_upload() {
 }
 
 #[tokio::test]
+async fn a_visitor_learns_why_the_app_refuses_an_upload() {
+    // The app closes the connection with unread bytes, so the router's next write fails.
+    let backend = Backend::scripted(async |mut backend| {
+        backend.head_of_request().await;
+        backend.send("HTTP/1.1 413 Content Too Large\r\nConnection: close\r\nContent-Length: 7\r\n\r\ntoo big").await;
+    })
+    .await;
+    let rig = rig_of(&backend).await;
+    let length = 500_000;
+    let upload =
+        format!("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: {length}\r\n\r\n{}", "x".repeat(length));
+
+    // Whether the router notices the response or the failed write first differs from one upload to the next.
+    for _ in 0..200 {
+        let response = rig.client().await.round_trip(&upload).await;
+        assert_eq!((response.status, response.text().as_str()), (413, "too big"));
+    }
+}
+
+#[tokio::test]
 async fn a_get_with_a_body_of_unknown_length_keeps_it() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;

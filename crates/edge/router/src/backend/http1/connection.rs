@@ -120,6 +120,8 @@ fn poll_response_head(
         let piece = match poll_read_bytes(cx, stream, |stream| stream, INITIAL_READ_SIZE) {
             Poll::Ready(Ok(piece)) => piece,
             Poll::Ready(Err(err)) => return Poll::Ready(Err(failed.unwrap_or(err))),
+            // A write can fail before the runtime has noticed the response. A closed socket is sure to be reported as readable.
+            Poll::Pending if failed.as_ref().is_some_and(is_closed_by_backend) => return Poll::Pending,
             Poll::Pending => return failed.map_or(Poll::Pending, |err| Poll::Ready(Err(err))),
         };
         if piece.is_empty() {
@@ -130,6 +132,11 @@ fn poll_response_head(
             return Poll::Ready(Ok(response_head));
         }
     }
+}
+
+/// Tells a closed socket from a client's aborted upload, after which the backend would keep waiting for the rest.
+fn is_closed_by_backend(write_error: &io::Error) -> bool {
+    matches!(write_error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
 /// Reads up to `read_size` bytes; an empty result means EOF. Allocates only when the socket is readable.
