@@ -102,8 +102,12 @@ fn variables_with(app: &AppSpec, words: &[&str], matches: impl Fn(&str) -> bool)
 
     let mut names = BTreeSet::new();
     for (name, value) in &app.env {
-        let mut settings = value.split([';', ' ', ':']).filter_map(|setting| setting.split_once('='));
-        if is_match((name, value)) || settings.any(is_match) {
+        // Connection strings may have spaces around `=`, and quotes around a value.
+        let compact = Vec::from_iter(value.split('=').map(str::trim)).join("=");
+        let settings = compact.split([';', ' ', ':']).filter_map(|setting| setting.split_once('='));
+        let mut unquoted = settings.map(|(key, value)| (key, value.trim_matches(['\'', '"'])));
+
+        if is_match((name, value)) || unquoted.any(is_match) {
             names.insert(name.clone());
         }
     }
