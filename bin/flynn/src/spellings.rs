@@ -39,7 +39,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("run:detached", "run -d"),
 ];
 
-/// Commands that work differently here, or that delete data.
+/// Commands that work differently here, or that delete data. An entry covers the commands below it, and the first match counts.
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("addons:destroy", "flynn resource remove postgres"),
     ("apps:destroy", "flynn delete"),
@@ -48,7 +48,10 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("console", "flynn run sh"),
     ("destroy", "flynn delete"),
     ("drains", "flynn cluster log-sink"),
-    ("pg:backups", "flynn pg dump -f FILE"),
+    ("pg:backups:capture", "flynn pg dump -f FILE"),
+    ("pg:backups:download", "flynn pg dump -f FILE"),
+    ("pg:backups:restore", "flynn pg restore -f FILE"),
+    ("pg:backups", "flynn backup"),
     ("pg:pull", "flynn pg dump -f FILE"),
     ("pg:push", "flynn pg restore -f FILE"),
     ("ps:copy", "flynn cp web.1:FILE ."),
@@ -131,6 +134,17 @@ impl Line {
         if self.command.name == "pg" && self.words.first().is_some_and(|verb| verb == "psql") {
             self.separate_psql_options();
         }
+        if self.command.name == "run" {
+            self.drop_exit_code_option();
+        }
+    }
+
+    /// `flynn run` always exits with the command's status, which `heroku run` does only with this option.
+    fn drop_exit_code_option(&mut self) {
+        let mut options = self.words.iter().take_while(|word| word.starts_with('-') && *word != "--");
+        if let Some(at) = options.position(|word| word == "-x" || word == "--exit-code") {
+            self.words.remove(at);
+        }
     }
 
     /// Adds the `--` that belongs before psql's own options.
@@ -197,9 +211,19 @@ mod tests {
             ("pg:psql -a shop --resource OLD --file=query.sql", "pg psql --resource OLD -- --file=query.sql"),
             ("addons:create heroku-postgresql:essential-0 -a shop", "resource add postgres"),
             ("run -a shop ls -a folder", "run ls -a folder"),
+            ("run --exit-code -a shop -- rake -x", "run -- rake -x"),
+            ("run -a shop -x ls -x", "run ls -x"),
         ] {
             assert_eq!(read(theirs), (ours.to_owned(), Some("shop".to_owned())));
         }
+    }
+
+    #[test]
+    fn a_user_who_wants_to_restore_is_not_told_to_overwrite_the_dump() {
+        assert_eq!(counterpart("pg:backups:restore"), Some("flynn pg restore -f FILE"));
+        assert_eq!(counterpart("pg:backups:download"), Some("flynn pg dump -f FILE"));
+        // Heroku also takes the verb as a word of its own.
+        assert_eq!(counterpart("pg:backups"), Some("flynn backup"));
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     };
     let app = context.app()?;
     let controller = context.controller().await?;
+    mention_misplaced_app(&controller, app, &job.args).await;
+
     let release = match super::release::resolve(&controller, app, arguments.value("--release")).await?.as_deref() {
         Some(id) => controller.release(id).await?.ok_or_else(|| Failure::new("controller: resource not found")),
         None => controller
@@ -88,6 +90,24 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ));
     }
     result
+}
+
+/// On Heroku, `--app NAME` after the command chooses the app. Here it belongs to the command, which runs in the present app.
+async fn mention_misplaced_app(controller: &Client, app: &str, args: &[String]) {
+    let named = match args {
+        [.., option, name] if option == "-a" || option == "--app" => Some(name.as_str()),
+        [.., last] => last.strip_prefix("--app="),
+        [] => None,
+    };
+    let Some(named) = named.filter(|named| *named != app) else { return };
+
+    // Other programs have these options too, so only the name of an app counts.
+    if matches!(controller.app(named).await, Ok(Some(other)) if other.name == named) {
+        output::message(&format!(
+            "This command runs in {app}, because options after a command belong to it. \
+             For the app {named}, type `flynn -a {named} run COMMAND`."
+        ));
+    }
 }
 
 /// Looks at the newest one-off job with these arguments. The controller learns of its end a moment after the client.

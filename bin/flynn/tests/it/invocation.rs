@@ -105,6 +105,24 @@ async fn retryable_errors_are_retried() {
 }
 
 #[tokio::test]
+async fn a_user_names_the_app_after_the_command_of_a_one_off_job() {
+    let rig = Rig::start().await;
+    rig.app("production").await;
+    rig.app("staging").await;
+    let run = async |options: &[&str]| rig.flynn(&[&["-a", "production", "run", "rake"], options].concat()).await;
+    let no_release = "No app release, specify a release with -release\n";
+    let notice = "This command runs in production, because options after a command belong to it. \
+                  For the app staging, type `flynn -a staging run COMMAND`.";
+
+    for options in [&["--app", "staging"][..], &["-a", "staging"], &["--app=staging"]] {
+        run(options).await.assert_eq(1, "", &format!("{notice}\n{no_release}"));
+    }
+    for options in [["-a", "folder"], ["--app", "production"]] {
+        run(&options).await.assert_eq(1, "", no_release);
+    }
+}
+
+#[tokio::test]
 async fn commands_report_a_missing_release() {
     let rig = Rig::start().await;
     rig.app("x").await;
