@@ -1,14 +1,18 @@
 //! Copies bytes in both directions between two connections until both close.
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Read size. The buffer is per thread: a tunnel allocates only while its receiver is slower than its sender.
 const BUFFER_SIZE: usize = 32 * 1024;
+/// How long the last bytes of a closed side may wait for the other side, which may be stuck in a write and never read them.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
 
 thread_local! {
     static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_SIZE].into_boxed_slice());
@@ -27,6 +31,7 @@ struct Direction<'a> {
     pending: Vec<u8>,
     written: usize,
     flush: bool,
+    has_write_failed: bool,
     state: State,
     bytes: &'a Cell<u64>,
 }
@@ -47,17 +52,27 @@ where
     B: AsyncRead + AsyncWrite + Unpin,
 {
     let (mut to_backend, mut to_client) = (Direction::new(&traffic.to_backend), Direction::new(&traffic.to_client));
-    std::future::poll_fn(|cx| {
+    let result = poll_fn(|cx| {
         let first = to_backend.poll(cx, a, b)?;
         let second = to_client.poll(cx, b, a)?;
         if first.is_ready() && second.is_ready() { Poll::Ready(Ok(())) } else { Poll::Pending }
     })
-    .await
+    .await;
+
+    // A side that refuses more bytes may have sent its reason first, such as a WebSocket's close frame.
+    let last_bytes = poll_fn(|cx| match (to_backend.has_write_failed, to_client.has_write_failed) {
+        (true, _) => to_client.poll(cx, b, a),
+        (_, true) => to_backend.poll(cx, a, b),
+        _ => Poll::Ready(Ok(())),
+    });
+    // The box keeps the timer out of the memory of each open tunnel.
+    let _ = Box::pin(tokio::time::timeout(LAST_BYTES_TIMEOUT, last_bytes)).await;
+    result
 }
 
 impl<'a> Direction<'a> {
     fn new(bytes: &'a Cell<u64>) -> Self {
-        Self { pending: Vec::new(), written: 0, flush: false, state: State::Open, bytes }
+        Self { pending: Vec::new(), written: 0, flush: false, has_write_failed: false, state: State::Open, bytes }
     }
 
     fn poll<R, W>(&mut self, cx: &mut Context<'_>, from: &mut R, to: &mut W) -> Poll<io::Result<()>>
@@ -67,7 +82,8 @@ impl<'a> Direction<'a> {
     {
         loop {
             while self.written < self.pending.len() {
-                self.written += ready!(write(cx, to, &self.pending[self.written..]))?;
+                let written = ready!(write(cx, to, &self.pending[self.written..]));
+                self.written += self.note_write(written)?;
             }
             if !self.pending.is_empty() {
                 (self.pending, self.written) = (Vec::new(), 0);
@@ -84,7 +100,7 @@ impl<'a> Direction<'a> {
             }
             if BUFFER.with_borrow_mut(|scratch| self.poll_piece(cx, from, to, scratch))?.is_pending() {
                 if self.flush {
-                    ready!(Pin::new(&mut *to).poll_flush(cx))?;
+                    self.note_write(ready!(Pin::new(&mut *to).poll_flush(cx)))?;
                     self.flush = false;
                 }
                 return Poll::Pending;
@@ -119,7 +135,7 @@ impl<'a> Direction<'a> {
         self.flush = true;
         while !rest.is_empty() {
             match write(cx, to, rest) {
-                Poll::Ready(written) => rest = &rest[written?..],
+                Poll::Ready(written) => rest = &rest[self.note_write(written)?..],
                 Poll::Pending => {
                     self.pending = rest.to_vec();
                     break;
@@ -127,6 +143,11 @@ impl<'a> Direction<'a> {
             }
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn note_write<T>(&mut self, result: io::Result<T>) -> io::Result<T> {
+        self.has_write_failed = result.is_err();
+        result
     }
 }
 
@@ -171,5 +192,35 @@ mod tests {
         };
         tokio::join!(tunnel, talk);
         assert_eq!((traffic.to_backend.get(), traffic.to_client.get()), (10_000, 10));
+    }
+
+    #[tokio::test]
+    async fn a_sender_learns_why_the_other_side_has_closed() {
+        for is_backend_closed in [true, false] {
+            let ((mut sender, mut near), (mut far, mut refuser)) = (duplex(100), duplex(100));
+            sender.write_all(b"an upload").await.unwrap();
+            refuser.write_all(b"too big").await.unwrap();
+            drop(refuser);
+
+            let (client, backend) = if is_backend_closed { (&mut near, &mut far) } else { (&mut far, &mut near) };
+            copy_both_ways(client, backend, &Traffic::default()).await.unwrap_err();
+            drop((near, far));
+
+            let mut received = String::new();
+            sender.read_to_string(&mut received).await.unwrap();
+            assert_eq!(received, "too big");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_sender_that_never_reads_does_not_keep_a_closed_tunnel() {
+        let ((mut sender, mut near), (mut far, mut refuser)) = (duplex(1), duplex(100));
+        sender.write_all(b"x").await.unwrap();
+        refuser.write_all(b"too big").await.unwrap();
+        drop(refuser);
+
+        let result = copy_both_ways(&mut near, &mut far, &Traffic::default()).await;
+
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     }
 }
