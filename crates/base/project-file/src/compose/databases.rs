@@ -102,9 +102,11 @@ fn variables_with(app: &AppSpec, words: &[&str], matches: impl Fn(&str) -> bool)
 
     let mut names = BTreeSet::new();
     for (name, value) in &app.env {
-        // Connection strings may have spaces around `=`, and quotes around a value.
+        // Connection strings may have spaces around `=`, and quotes around a value. The text as it stands is searched too,
+        // because a space after `=` may also end a value, as in `password=c2VjcmV0cw== host=db`.
         let compact = Vec::from_iter(value.split('=').map(str::trim)).join("=");
-        let settings = compact.split([';', ' ', ':']).filter_map(|setting| setting.split_once('='));
+        let parts = [value, &compact].into_iter().flat_map(|text| text.split([';', ' ', ':']));
+        let settings = parts.filter_map(|setting| setting.split_once('='));
         let mut unquoted = settings.map(|(key, value)| (key, value.trim_matches(['\'', '"'])));
 
         if is_match((name, value)) || unquoted.any(is_match) {

@@ -189,6 +189,7 @@ fn the_plan_names_the_variables_that_will_not_work_with_a_managed_database() {
         ("\"DSN=host='db' dbname='app'\"", "former host or password of db in DSN:"),
         ("'DSN=Host = db; Database = app'", "former host or password of db in DSN:"),
         ("HOST=db, 'DSN=Password=\"s3cret\"'", "former host or password of db in DSN:"),
+        ("'DSN=password=c2VjcmV0cw== host=db'", "former host or password of db in DSN:"),
         ("HOST=db, USER=app, PASSWORD=s3cret", "former host or password of db in PASSWORD:"),
         ("'MAIN=postgres://db/app', 'QUEUE=postgres://db/app_queue'", "which now are one: app, app_queue"),
     ] {
