@@ -82,6 +82,11 @@ impl Line {
         let words = expanded[1..].iter().chain(rest).map(|word| (*word).to_owned()).collect();
         let mut line = Self { command, words, app: None };
 
+        // This comes first, because `-a` is searched for only in a line that is still invalid.
+        if command.name == "run" && !line.is_valid() {
+            line.drop_exit_code_option();
+        }
+
         // `flynn scale -a shop` parses, with `-a` for `--all`, but has always been an error.
         let is_scale_of_app = command.name == "scale" && line.words.iter().any(|word| !word.starts_with('-'));
         let is_ours = name == command.name;
@@ -216,6 +221,12 @@ mod tests {
         ] {
             assert_eq!(read(theirs), (ours.to_owned(), Some("shop".to_owned())));
         }
+    }
+
+    #[test]
+    fn the_option_for_the_exit_code_does_not_take_the_app_from_the_command() {
+        assert_eq!(read("run -x ls -a folder"), ("run ls -a folder".to_owned(), None));
+        assert_eq!(read("run --exit-code ./sync --app shop"), ("run ./sync --app shop".to_owned(), None));
     }
 
     #[test]

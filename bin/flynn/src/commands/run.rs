@@ -101,8 +101,10 @@ async fn mention_misplaced_app(controller: &Client, app: &str, args: &[String]) 
     };
     let Some(named) = named.filter(|named| *named != app) else { return };
 
-    // Other programs have these options too, so only the name of an app counts.
-    if matches!(controller.app(named).await, Ok(Some(other)) if other.name == named) {
+    // Other programs have these options too, so only the name of an app counts. Asking for that app by its name could put a
+    // refusal into the audit log.
+    let apps = controller.apps().await.unwrap_or_default();
+    if apps.iter().any(|other| other.name == named) {
         output::message(&format!(
             "This command runs in {app}, because options after a command belong to it. \
              For the app {named}, type `flynn -a {named} run COMMAND`."
