@@ -146,10 +146,11 @@ impl Line {
 
     /// `flynn run` always exits with the command's status, which `heroku run` does only with this option.
     fn drop_exit_code_option(&mut self) {
-        let mut options = self.words.iter().take_while(|word| word.starts_with('-') && *word != "--");
-        if let Some(at) = options.position(|word| word == "-x" || word == "--exit-code") {
-            self.words.remove(at);
-        }
+        let mut is_option = true;
+        self.words.retain(|word| {
+            is_option &= word.starts_with('-') && word != "--";
+            !(is_option && (word == "-x" || word == "--exit-code"))
+        });
     }
 
     /// Adds the `--` that belongs before psql's own options.
@@ -226,7 +227,7 @@ mod tests {
     #[test]
     fn the_option_for_the_exit_code_does_not_take_the_app_from_the_command() {
         assert_eq!(read("run -x ls -a folder"), ("run ls -a folder".to_owned(), None));
-        assert_eq!(read("run --exit-code ./sync --app shop"), ("run ./sync --app shop".to_owned(), None));
+        assert_eq!(read("run -x --exit-code ./sync --app shop"), ("run ./sync --app shop".to_owned(), None));
     }
 
     #[test]
