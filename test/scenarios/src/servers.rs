@@ -58,15 +58,20 @@ impl Servers {
     /// Releases the programs under test. `--url` is a directory, which stands for a web server.
     pub fn release(&self, version: &str) -> anyhow::Result<()> {
         release_cache::reuse_or(&self.platform.cluster.dir(), version, || {
-            self.release_from(&target_dir()?, version, None)
+            self.release_from(&target_dir()?, version, &[])
         })
+    }
+
+    /// Releases the programs under test with MongoDB's image, which a release has only if its builder asks for it.
+    pub fn release_with_mongodb(&self, version: &str) -> anyhow::Result<()> {
+        self.release_from(&target_dir()?, version, &["--with", "mongodb"])
     }
 
     /// Releases a version whose catalogue has further components.
     pub fn release_with(&self, version: &str, components: &str) -> anyhow::Result<()> {
         let catalogue = self.platform.cluster.dir().join("catalogue.toml");
         std::fs::write(&catalogue, format!("{}\n{components}", flynn_catalogue::STANDARD))?;
-        self.release_from(&target_dir()?, version, Some(&catalogue))
+        self.release_from(&target_dir()?, version, &["--catalogue", &catalogue.to_string_lossy()])
     }
 
     /// Releases a version in which the image of gitreceive lacks its program.
@@ -83,18 +88,16 @@ impl Servers {
         );
         std::fs::write(target.join(builder), script)?;
         std::fs::set_permissions(target.join(builder), std::fs::Permissions::from_mode(0o755))?;
-        self.release_from(&target, version, None)
+        self.release_from(&target, version, &[])
     }
 
-    fn release_from(&self, target: &Path, version: &str, catalogue: Option<&Path>) -> anyhow::Result<()> {
+    fn release_from(&self, target: &Path, version: &str, options: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(flynn_test_support::checkout::path(RELEASE_SCRIPT));
         // Benchmarks are optimised, and measure the release that people make.
         if cfg!(debug_assertions) {
             command.args(["--debug", "--small"]);
         }
-        if let Some(catalogue) = catalogue {
-            command.arg("--catalogue").arg(catalogue);
-        }
+        command.args(options);
         command.args(["--linux-only", "--version", version]).env("CARGO_TARGET_DIR", target);
         command.arg("--keys").arg(self.platform.cluster.dir().join("keys")).arg("--output").arg(self.dist());
         let output = command.args(["--url", REPOSITORY]).output().context("run script/release")?;

@@ -184,7 +184,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     let bridge_address = servers.run(1, BRIDGE_ADDRESS).unwrap();
     let diary = push_diary(&servers, &user);
     let team_app = has_instances().then(|| TeamApp::create(platform, &user));
-    servers.release(FIRST).unwrap();
+    servers.release_with_mongodb(FIRST).unwrap();
     repository.run("flynn cluster backup --file ../backup.tar");
     let ((state, load), writes) = while_writing(platform, &shop, &HOSTS, |writer| {
         let result = under_load_via(platform, &HOSTS, "shop", || update_step_by_step(&servers, FIRST));

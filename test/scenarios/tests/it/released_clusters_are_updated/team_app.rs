@@ -1,4 +1,4 @@
-//! The app `till` uses what 4c84dd0 has brought: a team, a token, three engines, and backups in a bucket.
+//! The app `till` uses what 4c84dd0 has brought: a team, a token, four engines, and backups in a bucket.
 
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User, forward_port};
 use flynn_test_buckets::{Bucket, CloudProvider};
@@ -7,6 +7,7 @@ use crate::databases::wait_for_output;
 use crate::users_push_code::{Repository, assert_contains};
 
 const PAGE: &str = "the till is open";
+const MONGOSH: &str = "flynn mongodb mongo -- --quiet --eval";
 
 pub(super) struct TeamApp<'a> {
     platform: &'a Platform,
@@ -21,13 +22,14 @@ impl<'a> TeamApp<'a> {
         repository.commit("index.html", PAGE);
         repository.run(
             "flynn team create web; flynn create --team web till
-             for provider in postgres mysql redis; do flynn resource add $provider; done
+             for provider in postgres mysql redis mongodb; do flynn resource add $provider; done
              git push flynn main; flynn token create --apps till ci >../till-token",
         );
         repository.run(
             "flynn pg psql -- -c 'CREATE TABLE sales AS SELECT 12'
              flynn mysql console -- -e 'CREATE TABLE stock AS SELECT 7 AS amount'; flynn redis redis-cli SET basket cod",
         );
+        repository.run(&format!("{MONGOSH} 'db.receipts.insertOne({{total: 31}})'"));
 
         let bucket = Bucket::create(CloudProvider::S3, "backups");
         let address = forward_port(&platform.cluster.host(0), 0, bucket.port());
@@ -53,6 +55,7 @@ impl<'a> TeamApp<'a> {
         wait_for_output(&self.repository, "flynn pg psql -- -Atc 'TABLE sales'", "12");
         wait_for_output(&self.repository, "flynn mysql console -- -Ne 'SELECT * FROM stock'", "7");
         wait_for_output(&self.repository, "flynn redis redis-cli GET basket", "cod");
+        wait_for_output(&self.repository, &format!("{MONGOSH} 'db.receipts.findOne().total'"), "31");
         self.platform.wait_for_response("till", PAGE, CHANGE_TIMEOUT).unwrap();
     }
 
@@ -65,7 +68,7 @@ impl<'a> TeamApp<'a> {
     }
 
     fn passwords_rotate_and_the_app_sleeps(&self) {
-        for provider in ["postgres", "mysql", "redis"] {
+        for provider in ["postgres", "mysql", "redis", "mongodb"] {
             self.repository.run(&format!("flynn resource rotate --immediate {provider}"));
         }
 
@@ -80,6 +83,7 @@ impl<'a> TeamApp<'a> {
             "flynn pg psql -- -c 'DROP TABLE sales'; flynn mysql console -- -e 'DROP TABLE stock'
              flynn redis redis-cli DEL basket",
         );
+        self.repository.run(&format!("{MONGOSH} 'db.receipts.drop()'"));
         self.repository.run(&format!("flynn cluster restore -y --backup {} --app till", self.backup_id));
         self.wait_for_data();
 
