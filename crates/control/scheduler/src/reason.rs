@@ -49,6 +49,10 @@ pub enum Reason {
     OtherRelease {
         host: String,
     },
+    /// It is a peer of a database, and would have to share any host but this one with another peer.
+    PeerHost {
+        host: String,
+    },
     StartFailed {
         host: String,
         error: String,
@@ -83,6 +87,7 @@ impl Reason {
             | Self::SharedVolume { .. }
             | Self::VolumeMoving { .. }
             | Self::OtherRelease { .. }
+            | Self::PeerHost { .. }
             | Self::StartFailed { .. }
             | Self::Busy { .. }
             | Self::Requested { .. }
@@ -144,6 +149,9 @@ impl fmt::Display for Reason {
             }
             Self::VolumeInUse { volume, job } => write!(f, "its volume {volume} is in use until job {job} has ended"),
             Self::OtherRelease { host } => write!(f, "a job of another release still has its volume on {host}"),
+            Self::PeerHost { host } => {
+                write!(f, "it waits for {host}, which does not answer, to get a host of its own")
+            }
             Self::StartFailed { host, error } => write!(f, "{host} could not start it, trying again: {error}"),
             Self::Busy { host } => write!(f, "{host} is starting many jobs at once, trying again"),
             Self::Requested { host } => write!(f, "{host} was asked to start it"),

@@ -148,6 +148,11 @@ impl World {
         let Some(listing) = listing else {
             self.hosts[index].listing = Listing::Due(now + LIST_RETRY_DELAY);
             self.set_timer(now + LIST_RETRY_DELAY, Timer::Host(index));
+            if !self.hosts[index].is_listed() {
+                // A database's peer may be waiting for this host.
+                self.hosts[index].failed_first_listings += 1;
+                self.retry_waiting();
+            }
             return;
         };
         for report in &listing.jobs {
@@ -160,6 +165,7 @@ impl World {
         let host = &mut self.hosts[index];
         let before = (host.unschedulable_reason(), host.size());
         host.listed = Some(requested_at);
+        host.failed_first_listings = 0;
         host.capacity = listing.capacity.or(host.capacity);
         let changed = before != (host.unschedulable_reason(), host.size());
         if listing.sinks.is_some() {

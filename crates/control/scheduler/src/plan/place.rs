@@ -8,10 +8,13 @@ use super::draft::{Candidate, Draft, NewJob};
 use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{Formation, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
+use crate::world::{Formation, Host, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
 
 /// The maximum number of hosts named in a reason.
 const MAX_NAMED_HOSTS: usize = 3;
+/// A new peer stops trying a free host after this many failed starts or listings. The number is small, because each of
+/// those requests may have to time out.
+const MAX_FREE_HOST_FAILURES: usize = 3;
 
 /// The schedulable hosts and their load, including the jobs that this plan has placed.
 pub(super) struct Placer {
@@ -153,6 +156,35 @@ impl Draft<'_> {
         self.placer().choose(world, kind, avoid)
     }
 
+    /// Returns the host for a new peer of a database. Its volume keeps the peer there, and a database cannot lose a
+    /// host with two of its peers. So a host without a peer comes first, even if it has just failed to start a job,
+    /// does not answer, or has only just joined.
+    pub(super) fn host_for_peer(&mut self, kind: &TypeState, avoid: &[HostId]) -> Result<HostIndex, Reason> {
+        let best = self.best_host(kind, avoid).ok_or_else(|| self.explain_no_host(kind))?;
+        let world = self.world;
+        let slots = &self.placer().slots;
+        if slots[best.position()].same_type == 0 {
+            return Ok(best);
+        }
+
+        let failed_starts = |host: &Host| avoid.iter().filter(|id| **id == host.id).count();
+        let free_hosts = world.hosts.iter().filter(|(index, host)| {
+            let slot = &slots[index.position()];
+            let fits = host.has_tags(&kind.tags) && host.has_memory_for(kind.requests.memory) && !slot.is_full();
+            let is_leaving = host.draining || host.shutting_down;
+            let keeps_failing = failed_starts(host).max(host.failed_first_listings) >= MAX_FREE_HOST_FAILURES;
+            slot.same_type == 0 && fits && !is_leaving && !keeps_failing
+        });
+
+        let must_wait = |host: &Host| host.unschedulable_reason().is_some();
+        match free_hosts.min_by_key(|(_, host)| (must_wait(host), failed_starts(host))) {
+            Some((index, host)) if !must_wait(host) => Ok(index),
+            // The wait ends when the host answers, is given up, or has failed too often.
+            Some((_, host)) => Err(Reason::PeerHost { host: host.id.to_string() }),
+            None => Ok(best),
+        }
+    }
+
     pub(super) fn start(
         &mut self,
         candidate: &Candidate<'_>,
@@ -184,7 +216,7 @@ impl Draft<'_> {
         }
         let world = self.world;
         let placer = self.placer();
-        let why = |host: &&crate::world::Host| {
+        let why = |host: &&Host| {
             let is_full = placer.is_full(world.host_ids[&host.id]);
             let room = if is_full { "runs as many jobs as it can" } else { "is too small" };
             format!("{} {}", host.id, host.unschedulable_reason().unwrap_or(room))

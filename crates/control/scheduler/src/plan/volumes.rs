@@ -66,7 +66,11 @@ impl<'a> Draft<'a> {
             (is_old, Reverse(count), is_unfit, in_use, *host)
         });
         let Some((host_id, volumes)) = best else {
-            let host = self.best_host(kind, candidate.avoid).ok_or_else(|| self.explain_no_host(kind))?;
+            let host = if formation.is_database(&kind.name) {
+                self.host_for_peer(kind, candidate.avoid)?
+            } else {
+                self.best_host(kind, candidate.avoid).ok_or_else(|| self.explain_no_host(kind))?
+            };
             return Ok((host, vec![None; kind.volumes.len()]));
         };
 

@@ -8,7 +8,7 @@ use super::cluster::{Cluster, data, formation, omni, with};
 use crate::event::{Event, Response};
 use crate::world::{FormationKey, Phase};
 
-fn power_cut(cluster: &mut Cluster, id: &str) {
+pub(super) fn power_cut(cluster: &mut Cluster, id: &str) {
     let now = cluster.now;
     let host = cluster.host(id);
     host.power_off();
@@ -16,7 +16,7 @@ fn power_cut(cluster: &mut Cluster, id: &str) {
     cluster.discovery(id);
 }
 
-fn reconnect(cluster: &mut Cluster, id: &str) {
+pub(super) fn reconnect(cluster: &mut Cluster, id: &str) {
     let host = cluster.host(id);
     (host.reachable, host.registered, host.unreachable_since) = (true, true, None);
     cluster.discovery(id);

@@ -7,6 +7,7 @@ mod hosts;
 mod jobs;
 mod loans;
 mod numbers;
+mod peers;
 mod placement;
 mod rolling;
 mod scale;

@@ -308,7 +308,7 @@ fn omni_jobs_of_the_next_release_have_the_volumes_of_the_last_one() {
 }
 
 /// A formation of a database whose peers are of the type `db`.
-fn database(release: &str, count: i64) -> flynn_types::controller::ExpandedFormation {
+pub(super) fn database(release: &str, count: i64) -> flynn_types::controller::ExpandedFormation {
     let mut formation = data(formation("pg", release, &[("db", count)]), "db");
     formation.release.as_mut().unwrap().env.insert("SIRENIA_PROCESS".into(), "db".into());
     formation

@@ -53,6 +53,8 @@ pub struct Host {
     pub(crate) listing: Listing,
     /// When the last successful listing was requested.
     pub(crate) listed: Option<Time>,
+    /// The listings that failed before the first successful one. It is 0 after that.
+    pub(crate) failed_first_listings: usize,
     /// The term of its last listing. It refuses requests with earlier terms.
     pub(crate) fenced: Option<u64>,
     pub(crate) requested: ResourceAmounts,
@@ -103,6 +105,7 @@ impl Host {
             check: Check::No,
             listing: Listing::Due(now),
             listed: None,
+            failed_first_listings: 0,
             fenced: None,
             requested: ResourceAmounts::default(),
             jobs: BTreeSet::new(),
