@@ -103,6 +103,19 @@ impl Database {
         self.peers.iter().find(|peer| peer.host == host)
     }
 
+    pub(crate) fn peers_on<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Peer> {
+        self.peers.iter().filter(move |peer| peer.host == host)
+    }
+
+    /// Returns a host with several peers, but only while the database has exactly the desired number of peers. An extra
+    /// peer may share a host without harm, and a missing one has to return before another can move.
+    pub(crate) fn shared_host(&self) -> Option<&str> {
+        if self.peers.len() != self.desired_peers {
+            return None;
+        }
+        self.peers.iter().map(|peer| peer.host.as_str()).find(|host| self.peers_on(host).count() > 1)
+    }
+
     pub(crate) fn is_writable(&self) -> bool {
         let has = |role| self.peers.iter().any(|peer| peer.role == role && peer.is_ready);
         has(Role::Primary) && (self.is_singleton || has(Role::Sync))

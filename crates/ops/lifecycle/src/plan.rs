@@ -198,8 +198,10 @@ fn can_replace_missing_peer(view: &View, database: &Database, process: &Process)
 
 fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> Option<Step> {
     let service = &database.service;
-    let mut volumes = view.volumes.iter().filter(|volume| volume.host_id == id && is_of(volume, process)).peekable();
-    volumes.peek()?;
+    let volumes: Vec<_> = view.volumes.iter().filter(|volume| volume.host_id == id && is_of(volume, process)).collect();
+    if volumes.is_empty() {
+        return None;
+    }
     if database.is_singleton && database.peer_on(id).is_some() {
         if view.is_temporary(database) {
             return Some(Step::wait(&format!("the temporary database server {service} still runs")));
@@ -207,18 +209,22 @@ fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> 
         let reason = format!("{service} has no other peer: type flynn cluster scale-out first");
         return Some(Step::end(Outcome::Blocked, reason));
     }
-    let live_volume = volumes.find(|volume| volume.decommissioned_at.is_none());
+
+    // A peer of this host does not run, as on a full disk.
+    let peers: Vec<_> = database.peers_on(id).collect();
     let give_up = |volume| Some(Step::decommission(format!("moving the {service} peer to another host"), volume));
-    // This host's peer does not run, as on a full disk.
-    if let Some(volume) =
-        live_volume.filter(|_| database.peer_on(id).is_none() && can_replace_missing_peer(view, database, process))
+    if let Some(volume) = unused_volume(&volumes, &peers).filter(|_| can_replace_missing_peer(view, database, process))
     {
         return give_up(volume);
     }
     if let Err(reason) = database.check_whole() {
         return Some(Step::wait(&reason));
     }
-    let peer = database.peer_on(id)?;
+
+    // Peers that share this host move one after the other, because each of them needs a free host of its own.
+    let peer = next_to_move(&volumes, &peers)?;
+    let other_peers: Vec<_> = peers.iter().copied().filter(|other| other.job != peer.job).collect();
+    let live_volume = live_volume_without(&volumes, &other_peers);
     let is_draining = |peer: &&Peer| view.hosts.get(&peer.host).is_none_or(|host| host.is_draining);
     match live_volume {
         _ if !database.can_spare_a_peer() => {}
@@ -235,6 +241,29 @@ fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> 
         Outcome::Blocked,
         format!("{service} needs two peers on hosts that do not drain (job {})", peer.job),
     ))
+}
+
+/// A volume's record has only the UUID of its job, which is the end of the job's id.
+fn holds(peer: &Peer, volume: &Volume) -> bool {
+    volume.job_id.as_ref().is_some_and(|uuid| peer.job.ends_with(uuid))
+}
+
+/// Returns a volume that has not been given up, and that none of these peers holds.
+fn live_volume_without<'a>(volumes: &[&'a Volume], peers: &[&Peer]) -> Option<&'a Volume> {
+    let mut live = volumes.iter().copied().filter(|volume| volume.decommissioned_at.is_none());
+    live.find(|volume| !peers.iter().any(|peer| holds(peer, volume)))
+}
+
+/// Returns a live volume on which certainly none of a host's peers runs. The records may not name a new job yet.
+fn unused_volume<'a>(volumes: &[&'a Volume], peers: &[&Peer]) -> Option<&'a Volume> {
+    let are_all_recorded = peers.iter().all(|peer| volumes.iter().any(|volume| holds(peer, volume)));
+    live_volume_without(volumes, peers).filter(|_| are_all_recorded)
+}
+
+/// Returns the peer of a host whose volume has been given up, or else its first one.
+fn next_to_move<'a>(volumes: &[&Volume], peers: &[&'a Peer]) -> Option<&'a Peer> {
+    let has_begun = |peer: &&&Peer| volumes.iter().any(|it| it.decommissioned_at.is_some() && holds(peer, it));
+    peers.iter().find(has_begun).or(peers.first()).copied()
 }
 
 /// Returns the process type of a job that must go to another host.

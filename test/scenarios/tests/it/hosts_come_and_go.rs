@@ -378,6 +378,35 @@ mod slow {
     use super::*;
 
     #[test]
+    fn an_operator_scales_out_beside_a_drained_host_and_then_spreads_the_peers_as_the_status_says() {
+        let platform = first_of_five_hosts();
+        let user = User::at(&platform).unwrap();
+        let (operator, shop) = start_apps(&platform, &user);
+        operator.join(1);
+        operator.join(2);
+        operator.run("flynn-host drain host3; flynn cluster scale-out; flynn-host drain --undo host3");
+
+        let remedy = |report: &Value| {
+            let is_about_peers = |warning: &&Value| warning["problem"].to_string().contains("more than one peer");
+            let warning = report["warnings"].as_array()?.iter().find(is_about_peers)?;
+            warning["remedy"].as_str().map(str::to_owned)
+        };
+        let report = operator.wait_for_report("the warning", |report| remedy(report).is_some());
+        let advice = remedy(&report).unwrap();
+        let commands = advice.strip_prefix("if host3 has room, type ").unwrap().replace(", and then", ";");
+
+        let ((), writes) = while_writing(&platform, &shop, &[0], |writer| {
+            operator.run(&commands);
+            writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
+        });
+
+        assert!(operator.peers().contains(&2));
+        assert_eq!(remedy(&operator.wait_for_report("the status", |_| true)), None);
+        assert_eq!(writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
+        platform.cluster.down().unwrap();
+    }
+
+    #[test]
     fn a_cluster_grows_is_patched_loses_a_host_and_shrinks_without_losing_a_write() {
         let platform = first_of_five_hosts();
         let user = User::at(&platform).unwrap();

@@ -135,6 +135,50 @@ fn a_peer_hands_over_and_gets_a_new_volume_only_on_a_host_without_one() {
     assert!(view.live_volumes().all(|volume| volume.host_id != "a"));
 }
 
+/// Returns a cluster whose primary and async share `a`, while `c` is free. The async's volume is listed first.
+fn with_two_peers_on_one_host() -> View {
+    let mut view = cluster(&["a", "b", "c"]);
+    view.volumes.retain(|volume| volume.host_id == "b");
+    for (position, name) in [(2, "async"), (0, "primary")] {
+        add_volume(&mut view, "a", name, "pg", "peer");
+        view.volumes.last_mut().unwrap().job_id = Some(format!("{name}-job"));
+        let peer = &mut view.databases[0].peers[position];
+        (peer.host, peer.job) = ("a".into(), format!("a-{name}-job"));
+    }
+    view
+}
+
+fn live_volume_ids(view: &View) -> Vec<&str> {
+    view.live_volumes().map(|volume| volume.id.as_str()).collect()
+}
+
+#[test]
+fn an_operator_drains_a_host_with_two_peers_and_only_one_moves_to_the_free_host() {
+    let mut view = with_two_peers_on_one_host();
+    add_volume(&mut view, "a", "left-by-a-failed-start", "pg", "peer");
+
+    assert_eq!(run(&mut view, 2), "the primary of pg hands over");
+    assert_eq!(live_volume_ids(&view), ["pg-b", "async"]);
+
+    // The same peer goes on after the roles have changed.
+    view.databases[0].peers.swap(0, 2);
+    (view.databases[0].peers[0].role, view.databases[0].peers[2].role) = (Role::Primary, Role::Async);
+    assert_eq!(run(&mut view, 0), "the async of pg hands over");
+}
+
+#[test]
+fn an_operator_drains_a_full_host_on_which_one_of_two_peers_has_stopped() {
+    let mut view = with_two_peers_on_one_host();
+    view.databases[0].peers.pop();
+
+    let mut with_late_record = view.clone();
+    with_late_record.databases[0].peers[0].job = "a-restarted".into();
+    assert_eq!(run(&mut with_late_record, 0), "waiting: pg has 2 of 3 peers");
+
+    assert_eq!(run(&mut view, 9), "waiting: pg has 2 of 3 peers");
+    assert_eq!(live_volume_ids(&view), ["pg-b", "primary"]);
+}
+
 #[test]
 fn a_drain_lets_a_migration_on_the_volume_finish_and_keeps_the_app_running_meanwhile() {
     for actions_before_the_migration in [0, 1] {

@@ -130,9 +130,17 @@ impl Report {
             is_upstream_silent = peer.is_silent;
         }
 
+        let free_host = self.hosts_in("active").find(|host| database.peer_on(host).is_none()).map(str::to_owned);
+        if let (Some(host), Some(free_host)) = (database.shared_host(), &free_host) {
+            self.warn(
+                format!("{service} has more than one peer on {host}, so it cannot lose that host"),
+                format!(
+                    "if {free_host} has room, type flynn-host drain {host}, and then flynn-host drain --undo {host}"
+                ),
+            );
+        }
         if database.peers.len() < database.desired_peers {
-            let has_free_host = self.hosts_in("active").any(|host| database.peer_on(host).is_none());
-            let remedy = match (self.absent_hosts().next(), has_free_host) {
+            let remedy = match (self.absent_hosts().next(), free_host.is_some()) {
                 (Some(_), _) => {
                     "start the missing host, or add a new one: it gets a peer once the old one is lost or removed"
                 }
@@ -296,6 +304,7 @@ fn ending(at: DateTime<Utc>, now: DateTime<Utc>) -> String {
 mod tests {
     use super::*;
     use crate::database::Peer;
+    use crate::report::HostRow;
 
     #[test]
     fn a_primary_that_reports_late_is_no_reason_to_add_a_host() {
@@ -318,6 +327,30 @@ mod tests {
         let problems: Vec<_> = report.warnings.iter().map(|warning| warning.problem.as_str()).collect();
         assert_eq!(problems, ["the primary of postgres on a does not report in time"]);
         assert_eq!(report.activities, [""; 0]);
+    }
+
+    #[test]
+    fn an_operator_learns_of_two_peers_on_one_host_once_another_host_is_free() {
+        let peers = ["a", "b", "b"].map(|host| Peer { host: host.into(), is_ready: true, ..Peer::default() });
+        let database = Database { service: "pg".into(), desired_peers: 3, peers: peers.into(), ..Database::default() };
+        let warnings_with = |third_host| {
+            let hosts = [("a", "active"), ("b", "active"), ("c", third_host)].map(|(id, state)| HostRow {
+                id: id.into(),
+                state,
+                version: None,
+                disk_used_percent: None,
+            });
+            let mut report = Report { hosts: hosts.into(), ..Report::default() };
+            report.warn_of_database(&database);
+            report.warnings
+        };
+
+        assert!(warnings_with("draining").is_empty());
+
+        let warnings = warnings_with("active");
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert_eq!(warnings[0].problem, "pg has more than one peer on b, so it cannot lose that host");
+        assert_eq!(warnings[0].remedy, "if c has room, type flynn-host drain b, and then flynn-host drain --undo b");
     }
 
     #[test]
