@@ -127,6 +127,7 @@ impl World {
             formation: Some(formation),
             requests,
             attempts: 0,
+            failure_times: None,
             avoid: Vec::new(),
             last_seen: now,
             process_running: false,

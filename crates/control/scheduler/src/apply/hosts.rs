@@ -5,7 +5,9 @@ use flynn_types::id::{HostId, JobUuid};
 
 use crate::event::{HostListing, HostRegistration};
 use crate::time::Time;
-use crate::world::{CHECK_INTERVAL, Check, DEFAULT_MAX_JOBS, Host, HostIndex, Listing, Phase, Timer, World};
+use crate::world::{
+    BRIEF_FAULT, CHECK_INTERVAL, Check, DEFAULT_MAX_JOBS, Host, HostIndex, Listing, Phase, Timer, World,
+};
 
 const LIST_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 const LIST_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
@@ -148,9 +150,12 @@ impl World {
         let Some(listing) = listing else {
             self.hosts[index].listing = Listing::Due(now + LIST_RETRY_DELAY);
             self.set_timer(now + LIST_RETRY_DELAY, Timer::Host(index));
-            if !self.hosts[index].is_listed() {
+
+            let host = &mut self.hosts[index];
+            let first_failure = *host.listing_failed_at.get_or_insert(now);
+            if !host.is_listed() && now.since(first_failure) >= BRIEF_FAULT {
                 // A database's peer may be waiting for this host.
-                self.hosts[index].failed_first_listings += 1;
+                host.cannot_be_listed = true;
                 self.retry_waiting();
             }
             return;
@@ -165,7 +170,7 @@ impl World {
         let host = &mut self.hosts[index];
         let before = (host.unschedulable_reason(), host.size());
         host.listed = Some(requested_at);
-        host.failed_first_listings = 0;
+        host.cannot_be_listed = false;
         host.capacity = listing.capacity.or(host.capacity);
         let changed = before != (host.unschedulable_reason(), host.size());
         if listing.sinks.is_some() {

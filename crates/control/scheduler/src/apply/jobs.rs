@@ -158,6 +158,7 @@ impl World {
             formation,
             requests: report.requests,
             attempts: 0,
+            failure_times: None,
             avoid: Vec::new(),
             last_seen,
             process_running: report.status == JobStatus::Running,
@@ -278,6 +279,9 @@ impl World {
     fn start_failed(&mut self, index: JobIndex, reason: Reason, now: Time) {
         let job = &mut self.jobs[index];
         job.attempts = job.attempts.saturating_add(1);
+        let first_failure = job.failure_times.map_or(now, |(first, _)| first);
+        job.failure_times = Some((first_failure, now));
+
         let not_before = now + START_RETRY_DELAY.saturating_mul(job.attempts).min(MAX_START_RETRY_DELAY);
         self.requeue(index, reason, not_before);
     }

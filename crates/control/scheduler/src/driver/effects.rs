@@ -198,7 +198,12 @@ impl Effects {
     fn start(&self, world: &World, uuid: JobUuid, host: HostIndex, claims: &[VolumeClaim]) {
         let (Some(job), Some(host)) = (world.job(uuid), world.host_at(host)) else { return };
         let id = host.id.clone();
-        let respond = move |outcome| Response::Started { job: uuid, host: id.clone(), outcome };
+        let respond = move |outcome: StartOutcome| {
+            if let StartOutcome::Refused(err) | StartOutcome::Unknown(err) = &outcome {
+                info!(job_id = %uuid.on_host(&id), %err, "cannot start the job");
+            }
+            Response::Started { job: uuid, host: id.clone(), outcome }
+        };
         let (Some(spec), Some(client)) = (world.host_job_spec(uuid, &host.id), self.host(&host.addr)) else {
             let response =
                 respond(StartOutcome::Refused(format!("its release has no process type {:?} any more", job.kind)));

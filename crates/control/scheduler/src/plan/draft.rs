@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use flynn_types::id::{AppId, JobUuid};
 
@@ -39,6 +40,8 @@ pub(super) struct Candidate<'a> {
     pub(super) job: JobUuid,
     pub(super) number: Option<u32>,
     pub(super) avoid: &'a [flynn_types::id::HostId],
+    /// The time from its first failed start to its last one.
+    pub(super) failing_for: Duration,
     /// Why it was not placed before.
     pub(super) waiting: Option<&'a Reason>,
 }
@@ -74,7 +77,14 @@ impl<'a> Draft<'a> {
     pub(super) fn candidate(&self, job: crate::world::JobIndex) -> Option<Candidate<'a>> {
         let job = &self.world.jobs[job];
         let due = matches!(job.phase, Phase::Pending { not_before } if not_before <= self.now);
-        due.then(|| Candidate { job: job.uuid, number: job.number, avoid: &job.avoid, waiting: job.waiting.as_ref() })
+        let failing_for = job.failure_times.map_or(Duration::ZERO, |(first, last)| last.since(first));
+        due.then(|| Candidate {
+            job: job.uuid,
+            number: job.number,
+            avoid: &job.avoid,
+            failing_for,
+            waiting: job.waiting.as_ref(),
+        })
     }
 
     /// Returns the formations that have an extra job, which replaces one on a draining host.

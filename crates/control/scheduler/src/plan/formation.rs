@@ -1,6 +1,7 @@
 //! Plans one formation: the desired number of jobs, on hosts with the right tags.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use flynn_types::id::JobUuid;
 
@@ -190,7 +191,7 @@ impl<'a> Draft<'a> {
                 None => (0, self.now, None),
                 Some(exit) => {
                     let seconds = back_off_seconds(exit.restarts);
-                    let not_before = exit.at + std::time::Duration::from_secs(seconds);
+                    let not_before = exit.at + Duration::from_secs(seconds);
                     let waiting = Reason::BackOff { seconds, last_exit: exit.cause.clone() };
                     (exit.restarts + 1, not_before, (not_before > self.now).then_some(waiting))
                 }
@@ -232,7 +233,13 @@ impl<'a> Draft<'a> {
 
     /// Returns the pending jobs that are due, and the new ones.
     pub(super) fn candidates(&self, jobs: &[JobIndex], new: &[NewJob]) -> Vec<Candidate<'a>> {
-        let new = new.iter().map(|new| Candidate { job: new.job, number: new.number, avoid: &[], waiting: None });
+        let new = new.iter().map(|new| Candidate {
+            job: new.job,
+            number: new.number,
+            avoid: &[],
+            failing_for: Duration::ZERO,
+            waiting: None,
+        });
         jobs.iter().filter_map(|job| self.candidate(*job)).chain(new).collect()
     }
 }

@@ -8,13 +8,10 @@ use super::draft::{Candidate, Draft, NewJob};
 use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{Formation, Host, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
+use crate::world::{BRIEF_FAULT, Formation, Host, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
 
 /// The maximum number of hosts named in a reason.
 const MAX_NAMED_HOSTS: usize = 3;
-/// A new peer stops trying a free host after this many failed starts or listings. The number is small, because each of
-/// those requests may have to time out.
-const MAX_FREE_HOST_FAILURES: usize = 3;
 
 /// The schedulable hosts and their load, including the jobs that this plan has placed.
 pub(super) struct Placer {
@@ -159,27 +156,27 @@ impl Draft<'_> {
     /// Returns the host for a new peer of a database. Its volume keeps the peer there, and a database cannot lose a
     /// host with two of its peers. So a host without a peer comes first, even if it has just failed to start a job,
     /// does not answer, or has only just joined.
-    pub(super) fn host_for_peer(&mut self, kind: &TypeState, avoid: &[HostId]) -> Result<HostIndex, Reason> {
-        let best = self.best_host(kind, avoid).ok_or_else(|| self.explain_no_host(kind))?;
+    pub(super) fn host_for_peer(&mut self, kind: &TypeState, peer: &Candidate<'_>) -> Result<HostIndex, Reason> {
+        let best = self.best_host(kind, peer.avoid).ok_or_else(|| self.explain_no_host(kind))?;
         let world = self.world;
         let slots = &self.placer().slots;
         if slots[best.position()].same_type == 0 {
             return Ok(best);
         }
 
-        let failed_starts = |host: &Host| avoid.iter().filter(|id| **id == host.id).count();
+        let failed_starts = |host: &Host| peer.avoid.iter().filter(|id| **id == host.id).count();
         let free_hosts = world.hosts.iter().filter(|(index, host)| {
             let slot = &slots[index.position()];
             let fits = host.has_tags(&kind.tags) && host.has_memory_for(kind.requests.memory) && !slot.is_full();
             let is_leaving = host.draining || host.shutting_down;
-            let keeps_failing = failed_starts(host).max(host.failed_first_listings) >= MAX_FREE_HOST_FAILURES;
-            slot.same_type == 0 && fits && !is_leaving && !keeps_failing
+            let refuses_peer = failed_starts(host) > 0 && peer.failing_for >= BRIEF_FAULT;
+            slot.same_type == 0 && fits && !is_leaving && !refuses_peer && !host.cannot_be_listed
         });
 
         let must_wait = |host: &Host| host.unschedulable_reason().is_some();
         match free_hosts.min_by_key(|(_, host)| (must_wait(host), failed_starts(host))) {
             Some((index, host)) if !must_wait(host) => Ok(index),
-            // The wait ends when the host answers, is given up, or has failed too often.
+            // The wait ends when the host answers, is given up, or turns out not to list its jobs.
             Some((_, host)) => Err(Reason::PeerHost { host: host.id.to_string() }),
             None => Ok(best),
         }

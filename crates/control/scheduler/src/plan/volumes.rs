@@ -67,7 +67,7 @@ impl<'a> Draft<'a> {
         });
         let Some((host_id, volumes)) = best else {
             let host = if formation.is_database(&kind.name) {
-                self.host_for_peer(kind, candidate.avoid)?
+                self.host_for_peer(kind, candidate)?
             } else {
                 self.best_host(kind, candidate.avoid).ok_or_else(|| self.explain_no_host(kind))?
             };

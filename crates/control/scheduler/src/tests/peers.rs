@@ -28,11 +28,11 @@ fn a_database_is_replicated_soon_after_a_request_to_a_host_was_lost() {
 }
 
 #[test]
-fn a_database_is_replicated_while_a_host_refuses_jobs_for_a_moment() {
+fn a_database_is_replicated_while_a_hosts_daemon_restarts() {
     let mut cluster = Cluster::new(3);
-    cluster.host("host3").refuses = Some("connection reset".into());
+    cluster.host("host3").refuses = Some("connection refused".into());
     cluster.put(database("r1", 3));
-    cluster.run(Duration::from_secs(1));
+    cluster.run(Duration::from_secs(8));
 
     cluster.host("host3").refuses = None;
     cluster.run(Duration::from_secs(5));
@@ -88,7 +88,7 @@ fn a_database_gets_all_its_peers_although_a_host_stays_unusable() {
         fault(&mut cluster);
 
         cluster.put(database("r1", 3));
-        cluster.run(Duration::from_secs(15));
+        cluster.run(Duration::from_secs(20));
 
         assert_eq!(peers_per_host(&cluster), [1, 2]);
         cluster.check();

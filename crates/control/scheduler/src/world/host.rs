@@ -23,6 +23,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_FAILED_CHECKS: u32 = 3;
 /// How long a host that did not respond to a start is the last choice for all jobs.
 pub const COOLDOWN_PERIOD: Duration = Duration::from_secs(30);
+/// A database's new peer keeps trying a free host whose requests fail for less than this. It outlasts a daemon's restart.
+pub(crate) const BRIEF_FAULT: Duration = Duration::from_secs(10);
 
 /// Assumed for a host that has not reported its capacity.
 const DEFAULT_CAPACITY: ResourceAmounts = ResourceAmounts { memory: 16 << 30, cpu: 4000 };
@@ -53,8 +55,10 @@ pub struct Host {
     pub(crate) listing: Listing,
     /// When the last successful listing was requested.
     pub(crate) listed: Option<Time>,
-    /// The listings that failed before the first successful one. It is 0 after that.
-    pub(crate) failed_first_listings: usize,
+    /// When a listing first failed.
+    pub(crate) listing_failed_at: Option<Time>,
+    /// All its listings have failed, for longer than [`BRIEF_FAULT`].
+    pub(crate) cannot_be_listed: bool,
     /// The term of its last listing. It refuses requests with earlier terms.
     pub(crate) fenced: Option<u64>,
     pub(crate) requested: ResourceAmounts,
@@ -105,7 +109,8 @@ impl Host {
             check: Check::No,
             listing: Listing::Due(now),
             listed: None,
-            failed_first_listings: 0,
+            listing_failed_at: None,
+            cannot_be_listed: false,
             fenced: None,
             requested: ResourceAmounts::default(),
             jobs: BTreeSet::new(),

@@ -52,6 +52,8 @@ pub struct Job {
     pub(crate) requests: ResourceAmounts,
     /// Start attempts that failed.
     pub(crate) attempts: u32,
+    /// When the first and the last of those attempts failed.
+    pub(crate) failure_times: Option<(Time, Time)>,
     /// Hosts that failed to start it.
     pub(crate) avoid: Vec<HostId>,
     /// When its host last reported it.
