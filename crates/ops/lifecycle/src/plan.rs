@@ -224,6 +224,10 @@ fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> 
     // Peers that share this host move one after the other, because each of them needs a free host of its own.
     let peer = next_to_move(&volumes, &peers)?;
     let other_peers: Vec<_> = peers.iter().copied().filter(|other| other.job != peer.job).collect();
+    if !are_recorded(&volumes, &other_peers) {
+        return Some(Step::wait(&format!("the volume of a new {service} peer is not recorded yet")));
+    }
+
     let live_volume = live_volume_without(&volumes, &other_peers);
     let is_draining = |peer: &&Peer| view.hosts.get(&peer.host).is_none_or(|host| host.is_draining);
     match live_volume {
@@ -254,10 +258,14 @@ fn live_volume_without<'a>(volumes: &[&'a Volume], peers: &[&Peer]) -> Option<&'
     live.find(|volume| !peers.iter().any(|peer| holds(peer, volume)))
 }
 
-/// Returns a live volume on which certainly none of a host's peers runs. The records may not name a new job yet.
+/// Whether the volume of each of these peers is known. The records name a new job only a moment after its start.
+fn are_recorded(volumes: &[&Volume], peers: &[&Peer]) -> bool {
+    peers.iter().all(|peer| volumes.iter().any(|volume| holds(peer, volume)))
+}
+
+/// Returns a live volume on which certainly none of a host's peers runs.
 fn unused_volume<'a>(volumes: &[&'a Volume], peers: &[&Peer]) -> Option<&'a Volume> {
-    let are_all_recorded = peers.iter().all(|peer| volumes.iter().any(|volume| holds(peer, volume)));
-    live_volume_without(volumes, peers).filter(|_| are_all_recorded)
+    live_volume_without(volumes, peers).filter(|_| are_recorded(volumes, peers))
 }
 
 /// Returns the peer of a host whose volume has been given up, or else its first one.

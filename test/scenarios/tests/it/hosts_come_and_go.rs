@@ -393,7 +393,7 @@ mod slow {
         };
         let report = operator.wait_for_report("the warning", |report| remedy(report).is_some());
         let advice = remedy(&report).unwrap();
-        let commands = advice.strip_prefix("if host3 has room, type ").unwrap().replace(", and then", ";");
+        let commands = advice.strip_prefix("if host3 can take a peer, type ").unwrap().replace(", and then", ";");
 
         let ((), writes) = while_writing(&platform, &shop, &[0], |writer| {
             operator.run(&commands);

@@ -157,6 +157,10 @@ fn an_operator_drains_a_host_with_two_peers_and_only_one_moves_to_the_free_host(
     let mut view = with_two_peers_on_one_host();
     add_volume(&mut view, "a", "left-by-a-failed-start", "pg", "peer");
 
+    let mut with_late_record = view.clone();
+    with_late_record.databases[0].peers[2].job = "a-restarted".into();
+    assert_eq!(run(&mut with_late_record, 0), "waiting: the volume of a new pg peer is not recorded yet");
+
     assert_eq!(run(&mut view, 2), "the primary of pg hands over");
     assert_eq!(live_volume_ids(&view), ["pg-b", "async"]);
 

@@ -135,7 +135,7 @@ impl Report {
             self.warn(
                 format!("{service} has more than one peer on {host}, so it cannot lose that host"),
                 format!(
-                    "if {free_host} has room, type flynn-host drain {host}, and then flynn-host drain --undo {host}"
+                    "if {free_host} can take a peer, type flynn-host drain {host}, and then flynn-host drain --undo {host}"
                 ),
             );
         }
@@ -350,7 +350,10 @@ mod tests {
         let warnings = warnings_with("active");
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert_eq!(warnings[0].problem, "pg has more than one peer on b, so it cannot lose that host");
-        assert_eq!(warnings[0].remedy, "if c has room, type flynn-host drain b, and then flynn-host drain --undo b");
+        assert_eq!(
+            warnings[0].remedy,
+            "if c can take a peer, type flynn-host drain b, and then flynn-host drain --undo b"
+        );
     }
 
     #[test]
