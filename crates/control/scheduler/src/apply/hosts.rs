@@ -6,7 +6,7 @@ use flynn_types::id::{HostId, JobUuid};
 use crate::event::{HostListing, HostRegistration};
 use crate::time::Time;
 use crate::world::{
-    BRIEF_FAULT, CHECK_INTERVAL, Check, DEFAULT_MAX_JOBS, Host, HostIndex, Listing, Phase, Timer, World,
+    BRIEF_FAULT_THRESHOLD, CHECK_INTERVAL, Check, DEFAULT_MAX_JOBS, Host, HostIndex, Listing, Phase, Timer, World,
 };
 
 const LIST_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
@@ -153,7 +153,7 @@ impl World {
 
             let host = &mut self.hosts[index];
             let first_failure = *host.listing_failed_at.get_or_insert(now);
-            if !host.is_listed() && now.since(first_failure) >= BRIEF_FAULT {
+            if !host.is_listed() && now.since(first_failure) >= BRIEF_FAULT_THRESHOLD {
                 // A database's peer may be waiting for this host.
                 host.cannot_be_listed = true;
                 self.retry_waiting();

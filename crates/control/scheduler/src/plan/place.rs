@@ -8,7 +8,7 @@ use super::draft::{Candidate, Draft, NewJob};
 use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{BRIEF_FAULT, Formation, Host, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
+use crate::world::{BRIEF_FAULT_THRESHOLD, Formation, Host, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
 
 /// The maximum number of hosts named in a reason.
 const MAX_NAMED_HOSTS: usize = 3;
@@ -169,7 +169,7 @@ impl Draft<'_> {
             let slot = &slots[index.position()];
             let fits = host.has_tags(&kind.tags) && host.has_memory_for(kind.requests.memory) && !slot.is_full();
             let is_leaving = host.draining || host.shutting_down;
-            let refuses_peer = failed_starts(host) > 0 && peer.failing_for >= BRIEF_FAULT;
+            let refuses_peer = failed_starts(host) > 0 && peer.failing_for >= BRIEF_FAULT_THRESHOLD;
             slot.same_type == 0 && fits && !is_leaving && !refuses_peer && !host.cannot_be_listed
         });
 

@@ -24,7 +24,7 @@ const MIN_FAILED_CHECKS: u32 = 3;
 /// How long a host that did not respond to a start is the last choice for all jobs.
 pub const COOLDOWN_PERIOD: Duration = Duration::from_secs(30);
 /// A database's new peer keeps trying a free host whose requests fail for less than this. It outlasts a daemon's restart.
-pub(crate) const BRIEF_FAULT: Duration = Duration::from_secs(10);
+pub(crate) const BRIEF_FAULT_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Assumed for a host that has not reported its capacity.
 const DEFAULT_CAPACITY: ResourceAmounts = ResourceAmounts { memory: 16 << 30, cpu: 4000 };
@@ -57,7 +57,7 @@ pub struct Host {
     pub(crate) listed: Option<Time>,
     /// When a listing first failed.
     pub(crate) listing_failed_at: Option<Time>,
-    /// All its listings have failed, for longer than [`BRIEF_FAULT`].
+    /// All its listings have failed, for longer than [`BRIEF_FAULT_THRESHOLD`].
     pub(crate) cannot_be_listed: bool,
     /// The term of its last listing. It refuses requests with earlier terms.
     pub(crate) fenced: Option<u64>,

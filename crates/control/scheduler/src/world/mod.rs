@@ -20,7 +20,7 @@ use flynn_types::controller::Sink;
 use flynn_types::id::{AppId, HostId, JobUuid};
 
 pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, ResourceAmounts};
-pub(crate) use host::BRIEF_FAULT;
+pub(crate) use host::BRIEF_FAULT_THRESHOLD;
 pub use host::{CHECK_INTERVAL, COOLDOWN_PERIOD, Host, HostIndex};
 pub use job::{AdoptedJob, Job, JobIndex, Mount, Phase, StopStep};
 pub use routing::ROUTER_TIMEOUT;
