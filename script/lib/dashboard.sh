@@ -3,7 +3,7 @@
 dashboard=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../dashboard" && pwd)
 
 # Debian's Node.js is too old for Vite. The dashboard has its own, so that other programs keep the machine's.
-node_version=24.24.0
+node_version=26.15.1
 node_dir=${dashboard%/*}/.cache/node-$node_version
 
 install_node() (
@@ -13,7 +13,7 @@ install_node() (
   trap 'rm -rf "$unpacked"' EXIT
 
   # Debian's npm finds its modules only with Debian's Node.js, so npm is installed too.
-  npm pack --loglevel=error "node-linux-$(node -p process.arch)@$node_version" npm@11.21.3 >/dev/null &&
+  npm pack --loglevel=error "node-linux-$(node -p process.arch)@$node_version" npm@12.2.3 >/dev/null &&
     mkdir -p ../lib && tar -xf npm-*.tgz -C ../lib --strip-components=1 && ln -sf lib/bin/npm-cli.js ../npm &&
     tar -xf node-*.tgz package/bin/node && mv package/bin/node ..
 )

@@ -65,7 +65,7 @@ export function openSession(
 }
 
 function forwardInput(terminal: Terminal, socket: WebSocket) {
-  function send(message: string | Uint8Array) {
+  function send(message: string | Uint8Array<ArrayBuffer>) {
     if (socket.readyState === WebSocket.OPEN) socket.send(message);
     else if (socket.readyState === WebSocket.CONNECTING) socket.addEventListener("open", () => socket.send(message));
   }
