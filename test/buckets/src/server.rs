@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::OnceLock;
 
-use flynn_test_support::install;
+use flynn_test_support::{checkout, install};
 
 /// A script that serves until its stdin closes.
 struct Server {
@@ -65,7 +65,9 @@ impl Azurite {
     pub(crate) fn shared() -> &'static Self {
         static SERVER: OnceLock<Azurite> = OnceLock::new();
         SERVER.get_or_init(|| {
-            let mut server = Server::start("node", "-e", include_str!("serve.js"), &install::azurite());
+            let node = checkout::path("script/lib/node");
+            let mut server =
+                Server::start(&node.to_string_lossy(), "-e", include_str!("serve.js"), &install::azurite());
             let port = server.lines.by_ref().map_while(Result::ok).find_map(|line| {
                 let (_, address) = line.split_once("successfully listens on ")?;
                 address.trim().rsplit_once(':')?.1.parse().ok()

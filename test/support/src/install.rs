@@ -7,17 +7,17 @@ use std::process::Command;
 /// The directory of moto, for Python.
 pub fn moto() -> PathBuf {
     // The extra `server` would also install the libraries of all other services, which triples the size.
-    pip("moto-s3-5.1.22", "moto[s3]==5.1.22 flask==3.1.3 flask-cors==6.1.0")
+    pip("moto-s3-5.2.7", "moto[s3]==5.2.7 flask==3.1.3 flask-cors==6.1.0")
 }
 
 /// The directory of the reference implementation of The Update Framework, for Python.
 pub fn tuf() -> PathBuf {
-    pip("tuf-6.0.0", "tuf==6.0.0 securesystemslib[crypto]==1.3.0")
+    pip("tuf-7.0.1", "tuf==7.0.1 securesystemslib[crypto]==1.6.0")
 }
 
 /// The directory of a mail server and of the reference library of Standard Webhooks, for Python.
 pub fn notification_receivers() -> PathBuf {
-    pip("notification-receivers-1", "aiosmtpd==1.4.6 standardwebhooks==1.0.0")
+    pip("notification-receivers-2", "aiosmtpd==1.4.6 standardwebhooks==1.4.2")
 }
 
 fn pip(name: &str, requirements: &str) -> PathBuf {
@@ -29,14 +29,14 @@ fn pip(name: &str, requirements: &str) -> PathBuf {
     })
 }
 
-/// The directory of Azurite, for Node.js; later versions need a Node.js that Debian 12 does not have.
+/// The directory of Azurite, for Node.js.
 pub fn azurite() -> PathBuf {
-    npm("azurite-3.35.0", "azurite@3.35.0")
+    npm("azurite-3.38.0", "azurite@3.38.0")
 }
 
 /// The directory of PostgreSQL's usual client library, for Node.js.
 pub fn node_postgres() -> PathBuf {
-    npm("node-postgres-8.16.3", "pg@8.16.3")
+    npm("node-postgres-8.23.1", "pg@8.23.1")
 }
 
 /// The file with the payloads that GitHub publishes for all its webhooks.
@@ -58,7 +58,7 @@ pub fn gitlab_payloads() -> PathBuf {
 
 /// The program of Gitea, from conda-forge.
 pub fn gitea() -> PathBuf {
-    let installer = pip("py-rattler-0.30.0", "py-rattler==0.30.0");
+    let installer = pip("py-rattler-0.30.2", "py-rattler==0.30.2");
     let dir = ensure_installed("gitea-1.25.5", |dir| {
         let mut python = Command::new("python3");
         python.args(["-c", include_str!("install_conda.py"), "gitea ==1.25.5"]).arg(dir).env("PYTHONPATH", installer);
