@@ -62,18 +62,19 @@ input_digest() { # DEPENDENCY_FILE COMMAND...
   } | sha256sum
 }
 
+# Prints the compiler's report of the dependencies that the crate does not use, from which Cargo makes its own warnings.
 restore_crate() ( # COMMAND...
   [ -d "$entry" ] && exec 9>"$entry.lock" && flock 9 || return
   with_folders <"$entry/dependencies" >"$out_dir/$unit.d" || return
   digest=$(input_digest "$out_dir/$unit.d" "$@") && [ "$digest" = "$(cat "$entry/digest")" ] || return
 
   (cd "$entry/files" && cksum -- * | cmp -s - ../checksums) || return
-  cp --remove-destination "$entry"/files/* "$out_dir" && touch "$entry"
+  cp --remove-destination "$entry"/files/* "$out_dir" && touch "$entry" && cat "$entry/messages"
 )
 
-save_crate() ( # START_FILE COMMAND...
-  start_file=$1
-  shift
+save_crate() ( # START_FILE MESSAGES_FILE COMMAND...
+  start_file=$1 messages_file=$2
+  shift 2
   digest=$(input_digest "$out_dir/$unit.d" "$@") || return
   # The compiler may have read an earlier version of a file that was saved meanwhile.
   while IFS= read -r source; do
@@ -89,20 +90,19 @@ save_crate() ( # START_FILE COMMAND...
   # The digest comes last, so an interrupted entry never matches.
   (cd "$entry/files" && cksum -- * >../checksums) &&
     without_folders <"$out_dir/$unit.d" >"$entry/dependencies" &&
+    sed -n '/"$message_type":"unused_extern"/p' "$messages_file" >"$entry/messages" &&
     echo "$digest" >"$entry/digest"
 )
 
-# Sets out_dir, profile_dir, unit and crate_files from the compiler's arguments.
+# Sets out_dir, profile_dir, unit, entry and crate_files from the compiler's arguments.
 read_arguments() { # COMMAND...
-  local previous='' argument name='' file
-  out_dir='' profile_dir='' unit='' crate_files=()
+  local previous='' argument name='' suffix='' file
+  out_dir='' crate_files=()
   for argument in "$@"; do
     case "$previous $argument" in
       '--crate-name '*) name=$argument ;;
       '--out-dir '*) out_dir=$argument ;;
-      # This suffix depends on the compiler's version.
-      '-C extra-filename='*) unit=$name${argument#*=} ;;
-      '-L dependency='*) file=${argument#*=} && profile_dir=${file%/deps} ;;
+      '-C extra-filename='*) suffix=${argument#*=} ;;
       # A crate's metadata has a hash of all its code, and of all crates below it.
       # A library that is also built for C, as boringtun is, has its metadata only inside the archive.
       '--extern '*=*)
@@ -113,26 +113,34 @@ read_arguments() { # COMMAND...
     esac
     previous=$argument
   done
+
+  # The output goes to PROFILE/build/PACKAGE/HASH/out. The hash depends on the compiler's version.
+  unit=$name$suffix
+  profile_dir=${out_dir%/build/*}
+  file=${out_dir%/out}
+  entry=$compile_cache/$name-${file##*/}
 }
 
 # Runs the compiler, unless the cache has its result. A cache that cannot be read or written fails no build.
 compile_with_cache() { # COMMAND...
   read_arguments "$@"
   # Cargo also asks the compiler for its version. Incremental builds have a cache of their own.
-  if [ -z "$unit" ] || [[ " $* " == *" incremental="* ]]; then exec "$@"; fi
+  if [ -z "$out_dir" ] || [[ " $* " == *" incremental="* ]]; then exec "$@"; fi
 
   # Cargo and Clippy name files by their physical paths.
   cd -P . || return
-  entry=$compile_cache/$unit
-  if restore_crate "$@" 2>/dev/null; then return; fi
+  if messages=$(restore_crate "$@" 2>/dev/null); then
+    if [ -n "$messages" ]; then echo "$messages" >&2; fi
+    return
+  fi
 
   scratch=$(mktemp -d -p "$out_dir")
   trap 'rm -rf "$scratch"' EXIT
   touch "$scratch/start"
   "$@" 2>&1 | tee "$scratch/messages" >&2 || return
 
-  if ! grep -qvF '"$message_type":"artifact"' "$scratch/messages"; then
-    save_crate "$scratch/start" "$@" 2>/dev/null || true
+  if ! grep -qvE '"\$message_type":"(artifact|unused_extern)"' "$scratch/messages"; then
+    save_crate "$scratch/start" "$scratch/messages" "$@" 2>/dev/null || true
   fi
 }
 

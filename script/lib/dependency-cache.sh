@@ -22,23 +22,21 @@ restore_dependencies() { # TARGET
   fi
 }
 
-# Reads Cargo's JSON messages, and prints the names of the outside libraries' files in the current folder. Only the libraries of
+# Reads Cargo's JSON messages, and prints the folders of the outside libraries below that of the profile. Only the libraries of
 # that build are listed, so the cache does not grow with each update of a library or of the compiler.
-list_dependency_files() {
-  local hashes
-  hashes=$(grep -F '"package_id":"registry+' | grep -oE -- '-[0-9a-f]{16}\b' | sort -u) || return
-  find .fingerprint build deps -mindepth 1 -maxdepth 1 | grep -F -f <(echo "$hashes") | sort
+list_dependency_folders() {
+  grep -F '"package_id":"registry+' | grep -oE 'build/[^/"]+/[0-9a-f]{16}\b' | sort -u
 }
 
 # Replaces the cache with the libraries of a successful build, whose JSON messages are on standard input.
 save_dependencies() ( # TARGET
-  cd "$1/debug" && files=$(list_dependency_files) || return
-  if [ -f "$dependency_cache" ] && [ "$files" = "$(cat "$dependency_cache.list" 2>/dev/null)" ]; then return; fi
+  cd "$1/debug" && folders=$(list_dependency_folders) || return
+  if [ -f "$dependency_cache" ] && [ "$folders" = "$(cat "$dependency_cache.list" 2>/dev/null)" ]; then return; fi
 
   mkdir -p "${dependency_cache%/*}" && partial=$(mktemp "$dependency_cache.XXXXXX") || return
   trap 'rm -f "$partial"' EXIT
   # Cargo compares times of modification, and only this format keeps their fractions of a second. zstd adds a checksum.
-  tar --format=posix --zstd -cf "$partial" --files-from=- <<<"$files" &&
+  tar --format=posix --zstd -cf "$partial" --files-from=- <<<"$folders" &&
     mv "$partial" "$dependency_cache" &&
-    echo "$files" >"$dependency_cache.list"
+    echo "$folders" >"$dependency_cache.list"
 )

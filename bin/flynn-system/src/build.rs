@@ -1,6 +1,5 @@
 //! `flynn-system build` and `flynn-system dockerfile`: build an app in a job of its own. And `/runner/init`, which starts what was built.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -51,6 +50,6 @@ pub(crate) fn is_runner(program: &Path) -> bool {
 }
 
 /// Replaces this process with the command of a slug's job.
-pub(crate) fn start(arguments: &[String]) -> anyhow::Result<Infallible> {
-    Ok(flynn_slug::start(&BuildDirs::default().app, arguments)?)
+pub(crate) fn start(arguments: &[String]) -> anyhow::Result<!> {
+    flynn_slug::start(&BuildDirs::default().app, arguments).map_err(anyhow::Error::from)
 }

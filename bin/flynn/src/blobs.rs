@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
 
+use digest_io::IoWrapper;
 use flynn_controller_client::Client;
 use flynn_types::controller::{NewJob, Release};
 use flynn_types::image::{Artifact, ImageLayer};
@@ -79,9 +80,9 @@ pub(crate) fn layers(artifact: &Artifact) -> Vec<&ImageLayer> {
 
 /// Verifies a layer's length and hash against its manifest.
 pub(crate) fn check(layer: &ImageLayer, contents: &mut impl Read) -> Result<(), Failure> {
-    let mut hash = Sha512_256::new();
+    let mut hash = IoWrapper(Sha512_256::new());
     let length = io::copy(contents, &mut hash)?;
-    let hash: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash: String = hash.0.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
     let id = &layer.id;
     if layer.length > 0 && u64::try_from(layer.length).is_ok_and(|expected| expected != length) {
         return Err(Failure::new(format!("layer {id} has {length} bytes, and its image says {}", layer.length)));

@@ -8,11 +8,15 @@ use anyhow::{Context as _, bail};
 /// directory of this program.
 const BIN_DIR_VAR: &str = "FLYNN_BIN_DIR";
 
-/// Directories where cargo may have put programs: that of this program, and those above it (tests are in `deps`).
+/// Directories where cargo may have put programs: that of this program, and the two above it.
 fn dirs() -> anyhow::Result<Vec<PathBuf>> {
     let mut dirs: Vec<_> = std::env::var_os(BIN_DIR_VAR).map(PathBuf::from).into_iter().collect();
     let this = std::env::current_exe().context("find this program")?;
-    dirs.extend(this.ancestors().skip(1).take(3).map(Path::to_owned));
+
+    // A test lies further down than the programs do, in `build/PACKAGE/HASH/out`.
+    let is_test = this.parent().is_some_and(|dir| dir.ends_with("out"));
+    let depth = if is_test { 5 } else { 1 };
+    dirs.extend(this.ancestors().skip(depth).take(3).map(Path::to_owned));
     Ok(dirs)
 }
 

@@ -19,12 +19,26 @@ pub fn path(relative: &str) -> PathBuf {
     root.expect("tests run inside the checkout").join(relative)
 }
 
-/// Returns the path of a program that Cargo has built beside this test.
+/// Returns the path of a program that Cargo has built with this test.
 ///
 /// # Panics
 ///
-/// If the test does not lie in a folder of Cargo's, such as `target/debug/deps`.
+/// If the test does not lie in a folder of Cargo's, such as `target/debug/build/PACKAGE/HASH/out`.
 pub fn program(name: &str) -> PathBuf {
+    profile_dir().join(name)
+}
+
+/// Returns the path of the static `flynn-init` that `script/lib/build.sh` has built.
+///
+/// # Panics
+///
+/// Like [`program`].
+pub fn static_init() -> PathBuf {
+    profile_dir().with_file_name("programs").join("flynn-init")
+}
+
+/// Returns the folder of the profile with which this test was built, such as `target/debug`.
+fn profile_dir() -> PathBuf {
     let test = std::env::current_exe().expect("the test has a file");
-    test.ancestors().nth(2).expect("the test lies in a target folder").join(name)
+    test.ancestors().nth(5).expect("the test lies in a target folder").to_owned()
 }

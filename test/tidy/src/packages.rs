@@ -167,7 +167,9 @@ fn versions_and_features_are_in_one_place() {
                 wrong.push(format!("{file}: lacks {field}.workspace = true"));
             }
         }
-        if !text.contains("[lints]\nworkspace = true") {
+        // This package has no code, and tells Cargo that it uses none of its dependencies.
+        let has_own_lints = file.starts_with("test/features/");
+        if !has_own_lints && !text.contains("[lints]\nworkspace = true") {
             wrong.push(format!("{file}: lacks [lints] workspace = true"));
         }
     }

@@ -1,7 +1,5 @@
 //! `daemon --clean-up`: removes what daemons and jobs left on this machine, but no data.
 
-use std::process::ExitCode;
-
 use anyhow::Context as _;
 use flynn_container::Runtime;
 use flynn_network::Network;
@@ -10,7 +8,7 @@ use flynn_types::id::JobId;
 use super::settings::Settings;
 
 /// Kills all containers and removes network, cgroups and mounts. Volumes, layers, state and logs stay.
-pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<ExitCode> {
+pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<()> {
     let runtime = Runtime::new(settings.options.runtime_config())?;
     let containers = settings.run_root.join("container");
     let mut run_dirs: Vec<_> = std::fs::read_dir(&containers)
@@ -26,6 +24,5 @@ pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<ExitCode> {
     }
     Network::clean_up(&settings.network_config()).await.context("remove the network")?;
     super::mounts::unmount_below(&[&settings.run_root, &settings.options.volpath])?;
-    runtime.remove_partitions().context("remove the cgroups")?;
-    Ok(ExitCode::SUCCESS)
+    runtime.remove_partitions().context("remove the cgroups")
 }

@@ -66,7 +66,7 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
     log.stderr = false;
     let logs = flynn_telemetry::init(log)?;
     if settings.options.clean_up {
-        return runtime.block_on(cleanup::clean_up(&settings));
+        return runtime.block_on(cleanup::clean_up(&settings)).map(|()| ExitCode::SUCCESS);
     }
     match identity.save(&settings.options) {
         Err(err) if settings.options.has_run() => tracing::warn!(err = %format!("{err:#}"), "cannot save the identity"),

@@ -114,7 +114,7 @@ where
     let mut message = hyper::Request::builder()
         .method(request.method)
         .uri(&request.url.path)
-        .header(HOST, request.host.unwrap_or(&request.url.authority))
+        .header(HOST, request.host.unwrap_or(&request.url.authority).as_bytes())
         .header(USER_AGENT, "flynn-init")
         .header(CONNECTION, "close");
     if request.body.is_some() {

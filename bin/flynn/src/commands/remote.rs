@@ -19,7 +19,7 @@ pub(super) const DEFAULT: &str = "flynn";
 
 /// Returns the app's git URL, or `None` for clusters without git.
 pub(super) fn url(cluster: &Cluster, app: &str) -> Option<String> {
-    Some(format!("{}/{app}.git", cluster.git_url)).filter(|_| !cluster.git_url.is_empty())
+    (!cluster.git_url.is_empty()).then(|| format!("{}/{app}.git", cluster.git_url))
 }
 
 /// Asks whether to replace the existing remote.

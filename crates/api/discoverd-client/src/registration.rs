@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_types::discoverd::{Instance, ServiceConfig};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};

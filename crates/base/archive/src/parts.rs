@@ -52,7 +52,7 @@ pub fn write_member(directory: &str, name: &str, mut input: impl Read, mut outpu
 
 /// In the format of `sha256sum`.
 fn checksum_line(hash: Sha256, name: &str) -> String {
-    format!("{:x}  {name}\n", hash.finalize())
+    format!("{}  {name}\n", hex::encode(hash.finalize()))
 }
 
 #[derive(Debug, PartialEq, Eq)]

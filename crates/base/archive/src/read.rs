@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek as _};
 use std::ops::Range;
 use std::sync::Arc;
 
+use digest_io::IoWrapper;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 
@@ -97,9 +98,9 @@ impl Archive {
     pub fn check(&self, written: &[MemberChecksum]) -> Result<(), ArchiveError> {
         for MemberChecksum { name, sha256 } in written {
             let changed = || ArchiveError::Changed(name.clone());
-            let mut hash = Sha256::new();
+            let mut hash = IoWrapper(Sha256::new());
             io::copy(&mut self.member(name).ok_or_else(changed)?, &mut hash).map_err(ArchiveError::Read)?;
-            if hash.finalize()[..] != sha256[..] {
+            if hash.0.finalize()[..] != sha256[..] {
                 return Err(changed());
             }
         }

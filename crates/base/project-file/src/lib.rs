@@ -38,6 +38,10 @@ pub use reader::{Input, Reading};
 use std::collections::BTreeSet;
 
 use reader::Reader;
+use schemars::Schema;
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use serde_json::Value;
 
 /// Returns the project that the files describe.
 pub fn read(input: &Input<'_>) -> Reading {
@@ -68,7 +72,28 @@ fn read_with(mut reader: Reader<'_>) -> Reading {
 }
 
 /// Returns the JSON Schema of `flynn.toml`.
-pub fn schema() -> serde_json::Value {
-    let settings = schemars::r#gen::SchemaSettings::draft07().with(|settings| settings.option_add_null_type = false);
-    serde_json::json!(settings.into_generator().into_root_schema_for::<Description>())
+pub fn schema() -> Value {
+    let mut settings = SchemaSettings::draft07();
+    settings.transforms.insert(0, Box::new(RecursiveTransform(forbid_null)));
+    settings.into_generator().into_root_schema_for::<Description>().to_value()
+}
+
+/// TOML has no null, so an optional key can only be left out.
+fn forbid_null(schema: &mut Schema) {
+    let Some(keywords) = schema.as_object_mut() else { return };
+
+    if let Some(Value::Array(types)) = keywords.get("type")
+        && let [own_type, null] = types.as_slice()
+        && null == "null"
+    {
+        keywords.insert("type".to_owned(), own_type.clone());
+    }
+
+    if let Some(Value::Array(choices)) = keywords.get("anyOf")
+        && let [Value::Object(own_keywords), null] = choices.as_slice()
+        && null["type"] == "null"
+    {
+        keywords.extend(own_keywords.clone());
+        keywords.remove("anyOf");
+    }
 }

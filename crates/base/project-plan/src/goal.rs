@@ -94,7 +94,7 @@ fn source_of(app: &AppSpec, digests: &BTreeMap<String, String>) -> Option<String
     let Some(build) = &app.build else { return app.has_source().then(|| format!("image {}", app.image)) };
 
     let contents = digests.get(&build.folder).filter(|_| build.git.is_empty());
-    let digest = format!("{:x}", Sha256::digest(serde_json::json!((build, contents)).to_string()));
+    let digest = hex::encode(Sha256::digest(serde_json::json!((build, contents)).to_string()));
     let origin = if build.git.is_empty() {
         format!("folder ./{}", build.folder)
     } else {

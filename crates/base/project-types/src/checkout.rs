@@ -5,6 +5,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 
 use crate::tree::{Entry, EntryKind, MAX_FILE_BYTES, Needs, SourceTree, is_project_file, join_path};
@@ -122,7 +123,7 @@ impl Checkout {
     /// Times do not count, so two checkouts of one commit have the same digest.
     fn digest(&self, folder: &str) -> io::Result<String> {
         let files = self.build_files(folder)?;
-        let mut hash = Sha256::new();
+        let mut hash = IoWrapper(Sha256::new());
 
         // A change of one service's settings must not rebuild and restart the others.
         for (name, path) in files.iter().filter(|(name, _)| !is_project_file(name)) {
@@ -134,7 +135,7 @@ impl Checkout {
                 io::copy(&mut File::open(path)?, &mut hash)?;
             }
         }
-        Ok(if files.is_empty() { String::new() } else { format!("{:x}", hash.finalize()) })
+        Ok(if files.is_empty() { String::new() } else { hex::encode(hash.0.finalize()) })
     }
 
     /// Writes a folder as a tar. Links stay links.

@@ -97,7 +97,7 @@ impl SourceTree {
                 hash.update(format!("{path}\0{}\0{}\0", entry.is_executable, entry.base64));
             }
         }
-        self.digests = hashes.into_iter().map(|(folder, hash)| (folder, format!("{:x}", hash.finalize()))).collect();
+        self.digests = hashes.into_iter().map(|(folder, hash)| (folder, hex::encode(hash.finalize()))).collect();
     }
 }
 

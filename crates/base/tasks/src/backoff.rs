@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// Returns `base` doubled `doublings` times, at most `cap`. It has no jitter, so pure decisions can use it.
 pub fn exponential_delay(base: Duration, cap: Duration, doublings: u32) -> Duration {

@@ -227,5 +227,6 @@ pub struct WithAuthor<T> {
 
 /// Derives the key with which a component of the platform calls the controller. It does not reveal the cluster's key.
 pub fn component_key(cluster_key: &str, component: &str) -> String {
-    format!("{component}.{:x}", Sha512_256::digest(format!("flynn-component\n{component}\n{cluster_key}")))
+    let digest = Sha512_256::digest(format!("flynn-component\n{component}\n{cluster_key}"));
+    format!("{component}.{}", hex::encode(digest))
 }

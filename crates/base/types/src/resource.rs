@@ -68,7 +68,8 @@ pub struct Resource {
 /// Resources of a job by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
-pub struct Resources(pub BTreeMap<ResourceType, Resource>);
+#[schemars(inline)]
+pub struct Resources(#[schemars(with = "BTreeMap<String, Resource>")] pub BTreeMap<ResourceType, Resource>);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidResource {

@@ -57,5 +57,5 @@ pub struct DirectoryWithPasswords {
 
 /// Returns the form in which Valkey stores a password. Passwords have 128 random bits, so every job may see their hashes.
 pub fn password_hash(password: &str) -> String {
-    format!("{:x}", Sha256::digest(password))
+    hex::encode(Sha256::digest(password))
 }

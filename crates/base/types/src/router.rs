@@ -112,7 +112,7 @@ impl RoutePolicy {
 
     /// Returns the SHA-256 of salt and password in hexadecimal digits. The hash is a fast one, because every request needs it.
     pub fn password_hash(salt: &str, password: &str) -> String {
-        format!("{:x}", Sha256::new().chain_update(salt).chain_update(password).finalize())
+        hex::encode(Sha256::new().chain_update(salt).chain_update(password).finalize())
     }
 }
 

@@ -1,10 +1,10 @@
 //! Times and durations as Go's JSON writes them.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta, Utc};
-use schemars::schema::{Schema, SchemaObject};
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 /// How Go writes a time that was never set.
@@ -88,16 +88,16 @@ impl<'de> Deserialize<'de> for GoTime {
 }
 
 impl JsonSchema for GoTime {
-    fn is_referenceable() -> bool {
-        false
+    fn inline_schema() -> bool {
+        true
     }
 
-    fn schema_name() -> String {
-        "GoTime".to_owned()
+    fn schema_name() -> Cow<'static, str> {
+        "GoTime".into()
     }
 
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        SchemaObject { format: Some("date-time".to_owned()), ..String::json_schema(generator).into_object() }.into()
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "format": "date-time" })
     }
 }
 

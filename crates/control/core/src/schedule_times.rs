@@ -25,7 +25,7 @@ pub struct Times {
 impl Times {
     pub fn of(schedule: &Schedule) -> Result<Self> {
         let Schedule { expression, time_zone, .. } = schedule;
-        let cron = parser().parse(expression).map_err(|err| {
+        let cron = parser().parse(&with_weekday_steps_to_sunday(expression)).map_err(|err| {
             let general = format!("{expression:?} is not a schedule of five fields, such as '0 3 * * *': {err}");
             invalid("", describe_invalid_field(expression).unwrap_or(general))
         })?;
@@ -53,6 +53,20 @@ fn parser() -> CronParser {
         // By default, only a single time of day is neither skipped nor repeated when clocks change.
         .fixed_time_rule(FixedTimeRule::NoWildcard)
         .build()
+}
+
+/// Rewrites a day of the week such as `5/2` to `5-7/2`. The parser would end such a step on Saturday, and leave Sunday out.
+fn with_weekday_steps_to_sunday(expression: &str) -> String {
+    let Some((other_fields, weekdays)) = expression.trim_end().rsplit_once(char::is_whitespace) else {
+        return expression.to_owned();
+    };
+
+    let is_one_day = |text: &str| !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric());
+    let entries = weekdays.split(',').map(|entry| match entry.split_once('/') {
+        Some((first_day, step)) if is_one_day(first_day) => format!("{first_day}-7/{step}"),
+        _ => entry.to_owned(),
+    });
+    format!("{other_fields} {}", entries.collect::<Vec<_>>().join(","))
 }
 
 /// The parser's errors name no field, so this parses each of the five fields alone.
@@ -95,6 +109,13 @@ mod tests {
     fn a_job_with_a_list_of_hours_runs_once_in_the_nights_in_which_clocks_change() {
         assert_eq!(next_three("30 2,14 * * *", "2027-03-28T00:00:00Z"), ["28 01:00", "28 12:30", "29 00:30"]);
         assert_eq!(next_three("30 2,14 * * *", "2027-10-31T00:00:00Z"), ["31 00:30", "31 13:30", "01 01:30"]);
+    }
+
+    #[test]
+    fn a_job_on_every_second_weekday_from_friday_runs_on_sundays_too() {
+        for expression in ["0 12 * * 5/2", "0 12 * * FRI/2", "0 12 * * 5-7/2", "0 12 * * 5,7/2"] {
+            assert_eq!(next_three(expression, "2027-01-01T00:00:00Z"), ["01 11:00", "03 11:00", "08 11:00"]);
+        }
     }
 
     #[test]

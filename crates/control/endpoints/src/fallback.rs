@@ -14,5 +14,5 @@ pub(crate) async fn unknown(request: Request) -> Response {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let is_get = request.method() == Method::GET;
     let status = if is_get { StatusCode::MOVED_PERMANENTLY } else { StatusCode::TEMPORARY_REDIRECT };
-    (status, [(header::LOCATION, format!("{clean}{query}"))]).into_response()
+    (status, [(header::LOCATION, format!("{clean}{query}").into_bytes())]).into_response()
 }

@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 use axum::http::Method;
 use flynn_core::auth::Permission;
 use flynn_types::error::ApiError;
-use schemars::SchemaGenerator;
-use schemars::r#gen::SchemaSettings;
-use schemars::schema::Schema;
+use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::input::schema::{Field, Kind};
@@ -43,7 +42,7 @@ pub struct RequestSchema {
 }
 
 pub fn document(operations: &[Operation]) -> Value {
-    let settings = SchemaSettings::draft2019_09().with(|settings| settings.definitions_path = SCHEMAS.to_owned());
+    let settings = SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = SCHEMAS.into());
     let mut generator = settings.into_generator();
     let mut paths = BTreeMap::<&str, Map<String, Value>>::new();
     for operation in operations {
@@ -113,7 +112,8 @@ impl Operation {
             },
         });
         if let Some(request) = &self.request {
-            let reference = (request.schema)(generator).into_object().reference.unwrap_or_default();
+            let schema = (request.schema)(generator).to_value();
+            let reference = schema["$ref"].as_str().unwrap_or_default().to_owned();
             operation["requestBody"] = json!({ "content": json_content(&Schema::new_ref(reference + REQUEST_SUFFIX)) });
         }
         if let Some(schema) = self.response {
@@ -130,8 +130,9 @@ impl QuerySchema {
                 vec![json!({ "name": name, "in": "query", "description": description, "schema": schema(generator) })]
             }
             Self::Fields(schema) => {
-                let fields = schema(generator).into_object().object.unwrap_or_default().properties;
-                fields.iter().map(|(name, schema)| json!({ "name": name, "in": "query", "schema": schema })).collect()
+                let object = schema(generator).to_value();
+                let fields = object["properties"].as_object().into_iter().flatten();
+                fields.map(|(name, schema)| json!({ "name": name, "in": "query", "schema": schema })).collect()
             }
         }
     }

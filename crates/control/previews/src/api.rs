@@ -141,7 +141,7 @@ fn name_for(branch: &str) -> String {
         return slug;
     }
 
-    let digest = format!("{:x}", Sha256::digest(branch));
+    let digest = hex::encode(Sha256::digest(branch));
     format!("{}-b{digest:.5}", slug.trim_end_matches('-')).trim_start_matches('-').to_owned()
 }
 

@@ -223,7 +223,7 @@ impl Planned {
 
         // A person who approves one commit has not approved the next one.
         let commit = self.remote.as_ref().map(|remote| &remote.reference);
-        self.plan.digest = format!("{:x}", Sha256::digest(serde_json::json!((changes, commit)).to_string()));
+        self.plan.digest = hex::encode(Sha256::digest(serde_json::json!((changes, commit)).to_string()));
     }
 }
 

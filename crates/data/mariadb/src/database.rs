@@ -1,6 +1,5 @@
 //! The database of a peer, as the state machine sees it.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -101,7 +100,7 @@ impl MariaDb {
     }
 
     /// Does the work that lasts for as long as the server keeps a role.
-    pub(crate) async fn monitor(&self) -> Infallible {
+    pub(crate) async fn monitor(&self) -> ! {
         let mut modes = self.mode.subscribe();
         loop {
             let mode = modes.borrow_and_update().clone();

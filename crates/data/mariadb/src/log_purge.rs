@@ -1,7 +1,6 @@
 //! Purges the files of the binary log that neither a standby nor the archive needs. The server itself purges nothing, because it
 //! does not know how far the archive has come.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use flynn_types::error::with_causes;
@@ -44,7 +43,7 @@ fn first_kept(files: &[LogFile], retention: Retention) -> usize {
 
 impl MariaDb {
     /// Runs in every role.
-    pub(crate) async fn purge_logs(&self) -> Infallible {
+    pub(crate) async fn purge_logs(&self) -> ! {
         loop {
             self.log_hold.wait_until_changed(CHECK_INTERVAL).await;
             if self.process.is_ready()

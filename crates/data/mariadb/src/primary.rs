@@ -3,7 +3,6 @@
 //! A primary that loses its sync keeps its clients: their commits wait until the next sync has them. Waiting commits hold
 //! locks, though. Where those are in the way, the peer kills the server and starts it again read-only.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use flynn_types::sirenia::Config;
@@ -82,7 +81,7 @@ impl MariaDb {
         sql.execute("SET GLOBAL read_only = OFF").await
     }
 
-    pub(crate) async fn monitor_primary(&self) -> Result<Infallible> {
+    pub(crate) async fn monitor_primary(&self) -> Result<!> {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             self.resume_after_copy().await?;

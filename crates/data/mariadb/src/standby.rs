@@ -1,6 +1,5 @@
 //! The server as a sync or an async.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -144,7 +143,7 @@ impl MariaDb {
 
     /// Restarts replication when it fails. Takes a copy if it fails again at the same place although the upstream is ahead:
     /// then the histories differ, or the upstream's log has expired.
-    pub(crate) async fn monitor_standby(&self, upstream: &Upstream) -> Result<Infallible> {
+    pub(crate) async fn monitor_standby(&self, upstream: &Upstream) -> Result<!> {
         let mut failed_at = None;
         loop {
             let own = if self.process.is_ready() { Some(self.wait_until_replication_fails().await?) } else { None };

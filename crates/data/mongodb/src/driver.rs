@@ -1,6 +1,5 @@
 //! Keeps a peer's [`World`] up to date, and carries out the steps that follow from it.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +57,7 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn follow_server(&self) -> Infallible {
+    pub(crate) async fn follow_server(&self) -> ! {
         loop {
             if let Ok(mut connection) = self.server.connect().await {
                 while let Ok(Ok(set)) = tokio::time::timeout(STATUS_TIMEOUT, ReplicaSet::read(&mut connection)).await {
@@ -74,7 +73,7 @@ impl Driver {
     }
 
     /// Fails only if the volume is unusable, or the server does not start again. Other steps are planned again if they fail.
-    pub(crate) async fn reconcile(&self) -> Result<Infallible> {
+    pub(crate) async fn reconcile(&self) -> Result<!> {
         let mut changes = self.world.subscribe();
         loop {
             let world = changes.borrow_and_update().clone();

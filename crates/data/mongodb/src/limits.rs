@@ -1,7 +1,6 @@
 //! Keeps one app from filling the disk. MongoDB has no quotas, so the primary's peer measures databases and changes roles.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bson::{Document, doc};
@@ -79,7 +78,7 @@ impl Accounts {
         Ok(usage)
     }
 
-    pub(crate) async fn enforce_limits(&self) -> Infallible {
+    pub(crate) async fn enforce_limits(&self) -> ! {
         loop {
             let Err(err) = self.enforce_until_failure().await;
             warn!(err = with_causes(&err), "cannot check the limits of the databases");
@@ -87,7 +86,7 @@ impl Accounts {
         }
     }
 
-    async fn enforce_until_failure(&self) -> Result<Infallible> {
+    async fn enforce_until_failure(&self) -> Result<!> {
         let mut connection = self.server.connect().await?;
         loop {
             match self.enforce_once(&mut connection).await {

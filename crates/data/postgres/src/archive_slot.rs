@@ -3,7 +3,6 @@
 //! The slot exists only while the controller asks for it, and while its log is within the limit of [`flynn_sirenia::LogHold`].
 //! Meanwhile, `max_slot_wal_keep_size` is at least that limit, because the server has only one such setting for all slots.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use flynn_types::error::with_causes;
@@ -25,7 +24,7 @@ fn is_worth_keeping(archived: u64, oldest: u64, end: u64, limit_bytes: u64) -> b
 
 impl Postgres {
     /// Runs in every role. `reserve_bytes` is the operator's `DISK_RESERVE`.
-    pub(crate) async fn maintain_archive_slot(&self, reserve_bytes: Option<u64>) -> Infallible {
+    pub(crate) async fn maintain_archive_slot(&self, reserve_bytes: Option<u64>) -> ! {
         // Spares a server without an archive the connections.
         let mut may_have_slot = true;
         let mut has_failed = false;

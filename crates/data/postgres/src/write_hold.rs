@@ -6,8 +6,6 @@
 //! PostgreSQL reports success for a commit whose wait is cancelled. The end of a hold therefore refuses only new transactions,
 //! and leaves the waiting commits alone.
 
-use std::convert::Infallible;
-
 use flynn_sirenia::{MAX_HOLD_DURATION, RETRY_DELAY};
 use flynn_types::error::with_causes;
 use tokio::time::Instant;
@@ -29,7 +27,7 @@ impl Postgres {
         }
     }
 
-    pub(crate) async fn end_long_holds(&self) -> Infallible {
+    pub(crate) async fn end_long_holds(&self) -> ! {
         let mut holds = self.held_since.subscribe();
         loop {
             let _ = holds.wait_for(Option::is_some).await; // `self` holds the sender

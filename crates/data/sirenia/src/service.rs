@@ -1,7 +1,6 @@
 //! Stores the cluster state and the peer's registration in a discoverd service.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -68,7 +67,7 @@ impl Service {
 
     /// Deregisters the sync of this primary, or the primary of this sync, when its host has vanished. Its registration
     /// would expire only later. A mistake costs a failover, but no data: a peer that is alive registers again.
-    pub async fn evict_unreachable_partner(&self, peer: &Handle) -> Infallible {
+    pub async fn evict_unreachable_partner(&self, peer: &Handle) -> ! {
         let mut failures = 0;
         loop {
             tokio::time::sleep(if failures == 0 { PROBE_INTERVAL } else { PROBE_INTERVAL / 4 }).await;

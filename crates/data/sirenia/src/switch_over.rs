@@ -7,7 +7,6 @@
 //!
 //! **Invariant:** the state machine never sees a mark, so a lost or late one delays or refuses connections, and changes no role.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,7 +82,7 @@ async fn wait_until_paused(poolers: Option<Watch>) {
 }
 
 /// Continues each switch-over that the primary announces while this peer is the sync.
-pub async fn follow_switch_overs(service: &Service, peer: &Handle) -> Infallible {
+pub async fn follow_switch_overs(service: &Service, peer: &Handle) -> ! {
     let mut marked = service.marked_instances();
     let mut snapshots = peer.watch();
 

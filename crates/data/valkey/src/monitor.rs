@@ -1,6 +1,5 @@
 //! The work that a peer does for as long as its server keeps a role.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use flynn_sirenia::process::sync_dir;
@@ -18,7 +17,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_UNREPLICATED_AGE: Duration = Duration::from_secs(3);
 
 impl Valkey {
-    pub(crate) async fn monitor(&self) -> Infallible {
+    pub(crate) async fn monitor(&self) -> ! {
         let mut modes = self.mode.subscribe();
         loop {
             let mode = modes.borrow_and_update().clone();

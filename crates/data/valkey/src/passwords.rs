@@ -1,7 +1,6 @@
 //! The passwords of the app's user. A new instance has the one in its environment. After a rotation, the controller publishes
 //! their hashes in discovery, because Valkey does not replicate users and a restart would interrupt the app.
 
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ fn is_hash(text: &str) -> bool {
 }
 
 impl Valkey {
-    pub(crate) async fn follow_passwords(&self, discovery: &Discoverd, service: &str) -> Infallible {
+    pub(crate) async fn follow_passwords(&self, discovery: &Discoverd, service: &str) -> ! {
         let mut revisions = discovery.document::<DirectoryWithPasswords>(DATABASES).watch();
         let mut added_at = Instant::now();
         loop {

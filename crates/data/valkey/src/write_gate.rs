@@ -4,7 +4,6 @@
 //! on `NOREPLICAS` or `READONLY`. Valkey checks for both errors before it pauses a client, so a hold must turn the checks off.
 //! Each change of the gate therefore closes the new barrier before it opens the old one.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use flynn_sirenia::MAX_HOLD_DURATION;
@@ -48,7 +47,7 @@ impl Valkey {
         self.allow_writes(server, UNREACHABLE_REPLICA_COUNT).await
     }
 
-    pub(crate) async fn end_long_holds(&self) -> Infallible {
+    pub(crate) async fn end_long_holds(&self) -> ! {
         let is_overdue = || self.held_since.borrow().is_some_and(|since| since.elapsed() >= MAX_HOLD_DURATION);
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

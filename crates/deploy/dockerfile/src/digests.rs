@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 
 use crate::IgnoreRules;
@@ -42,16 +43,16 @@ impl Digests {
                 continue;
             }
             let header = entry.header();
-            let mut hash = Sha256::new();
+            let mut hash = IoWrapper(Sha256::new());
             let kind = header.entry_type();
             let number = |field: io::Result<u64>| field.unwrap_or_default();
             let mode = header.mode().unwrap_or_default();
             let uid = number(header.uid());
             let gid = number(header.gid());
-            hash.update(format!("{} {mode} {uid} {gid} ", kind.as_byte()));
-            hash.update(entry.link_name_bytes().unwrap_or_default());
+            hash.0.update(format!("{} {mode} {uid} {gid} ", kind.as_byte()));
+            hash.0.update(entry.link_name_bytes().unwrap_or_default());
             io::copy(&mut entry, &mut hash)?;
-            files.insert(path, File { digest: hash.finalize().into(), is_link: kind.is_symlink() });
+            files.insert(path, File { digest: hash.0.finalize().into(), is_link: kind.is_symlink() });
         }
         Ok(Self(files))
     }

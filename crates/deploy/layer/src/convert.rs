@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use digest_io::IoWrapper;
 use flynn_image::{Packer, Times};
 use sha2::{Digest as _, Sha512_256};
 use tar::{Archive, Builder, EntryType};
@@ -51,9 +52,9 @@ impl Tar {
         let packed = packer.pack(|stdin| write(&listing, &mut source, buffered(stdin), &mut accounts))?;
         packed.map_err(LayerError::Read)?;
         let mut file = File::open(out).map_err(LayerError::Disk)?;
-        let mut hash = Sha512_256::new();
+        let mut hash = IoWrapper(Sha512_256::new());
         let length = io::copy(&mut file, &mut hash).map_err(LayerError::Disk)?;
-        Ok(ConvertedLayer { sha512_256: hex::encode(hash.finalize()), length, accounts })
+        Ok(ConvertedLayer { sha512_256: hex::encode(hash.0.finalize()), length, accounts })
     }
 }
 

@@ -1,6 +1,5 @@
 //! `/runner/init`: prepares the environment and executes the app's command.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -44,7 +43,7 @@ fn describe_types(types: &[String]) -> String {
 }
 
 /// Replaces this process with a process type's command (`start TYPE`), or else with `arguments` themselves.
-pub fn start(app: &Path, arguments: &[String]) -> Result<Infallible, StartError> {
+pub fn start(app: &Path, arguments: &[String]) -> Result<!, StartError> {
     Err(StartError::Bash(command(app, arguments)?.exec()))
 }
 

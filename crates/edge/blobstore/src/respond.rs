@@ -33,7 +33,7 @@ impl Plan {
 
     /// Skips invalid values. Only the content type can be one, because a client supplied it.
     fn set(&mut self, name: HeaderName, value: &str) {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             self.headers.insert(name, value);
         }
     }

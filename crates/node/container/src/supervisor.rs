@@ -248,7 +248,8 @@ fn build(
         .map(|builder| builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr).with_preserved_fds(inherited))
         .map(|builder| builder.with_executor(executor))
         .and_then(|builder| builder.as_init(run_dir).with_systemd(false).with_detach(false).build());
-    built.map_err(|err| SuperviseError::Container(with_causes(&err)))
+    let (container, _terminal) = built.map_err(|err| SuperviseError::Container(with_causes(&err)))?;
+    Ok(container)
 }
 
 /// Makes the job's root the owner of what the host's root has created for it.

@@ -136,7 +136,7 @@ fn veth_pair(name: &str, spec: &AttachSpec<'_>, mac: MacAddr, netns: i32) -> Lin
     for attribute in &mut message.attributes {
         if let LinkAttribute::LinkInfo(infos) = attribute {
             infos.retain(|info| !matches!(info, LinkInfo::Data(_)));
-            infos.push(LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer.clone()))));
+            infos.push(LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer.clone())])));
         }
     }
     message

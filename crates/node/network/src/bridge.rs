@@ -24,7 +24,7 @@ pub(crate) async fn ensure(
             }
             // Without a fixed MAC address, a bridge uses the lowest one among its ports, which change. A recreated
             // bridge gets the same address, so the containers' neighbour entries stay valid.
-            let message = LinkBridge::new(name).address(mac(lease).0.to_vec()).mtu(mtu).build();
+            let message = LinkBridge::new(name).address(mac(lease).0.to_vec()).mtu(mtu).up().build();
             netlink.add_link(&what, message).await?;
             proc_sys::disable_ipv6(name);
             changed = true;

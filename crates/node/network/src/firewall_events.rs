@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use rtnetlink::sys::protocols::NETLINK_NETFILTER;
+use nix::libc::NETLINK_NETFILTER;
 use rtnetlink::sys::{Socket, SocketAddr};
 
 use crate::KernelError;
@@ -16,9 +16,9 @@ pub(crate) struct FirewallEvents(Socket);
 impl FirewallEvents {
     pub(crate) fn listen() -> Result<Self, KernelError> {
         let listen = || -> io::Result<_> {
-            let mut socket = Socket::new(NETLINK_NETFILTER)?;
+            let socket = Socket::new(NETLINK_NETFILTER)?;
             socket.bind(&SocketAddr::new(0, GROUP))?;
-            socket.set_non_blocking(true)?;
+            socket.set_nonblocking(true)?;
             Ok(socket)
         };
         listen().map(Self).map_err(|err| KernelError::new("listen to changes of the firewall", err))
@@ -28,9 +28,8 @@ impl FirewallEvents {
     pub(crate) fn has_changed(&self) -> bool {
         let (mut message, mut changed) = ([0; 4096], false);
         loop {
-            match self.0.recv(&mut &mut message[..], 0) {
+            match self.0.recv(&mut message, 0) {
                 Err(err) if err.kind() == ErrorKind::WouldBlock => return changed,
-                Err(err) if err.kind() == ErrorKind::Interrupted => {}
                 // The content does not matter. An error means that the queue overflowed.
                 Ok(_) | Err(_) => changed = true,
             }

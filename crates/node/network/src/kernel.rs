@@ -1,13 +1,16 @@
 //! The netlink requests that this crate needs.
 
+use std::future::ready;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use futures_util::{Stream, TryStreamExt as _};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use nix::errno::Errno;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{InfoData, InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol, RouteScope};
+use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{Handle, LinkGetRequest, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
 use tokio::task::AbortHandle;
 
@@ -127,22 +130,29 @@ impl From<LinkMessage> for Link {
 
 /// Starts a message that changes an interface.
 pub(crate) fn change(index: u32) -> LinkMessageBuilder<LinkUnspec> {
-    LinkUnspec::new_with_index(index)
+    LinkUnspec::new_with_ifindex(index)
 }
 
-/// Collects a netlink dump. Retries on EBUSY, which the kernel returns if the objects change during the dump.
+/// Collects a netlink dump. Repeats it if the objects have changed meanwhile, which the kernel reports by a flag or by EBUSY.
 pub(crate) async fn dump<T, L: Stream<Item = Result<T, rtnetlink::Error>>>(
     what: &str,
     list: impl Fn() -> L,
 ) -> Result<Vec<T>, KernelError> {
     let mut attempts = 1;
     loop {
-        let result: Result<Vec<T>, _> = list().try_collect().await;
+        let readable = list().filter(|item| ready(!item.as_ref().is_err_and(is_unreadable_object)));
+        let result: Result<Vec<T>, _> = readable.try_collect().await;
+        let is_incomplete = matches!(result, Err(rtnetlink::Error::IncompleteDump));
         match result.map_err(|err| KernelError::from_netlink(format!("list {what}"), err)) {
-            Err(err) if err.is_busy() && attempts < MAX_DUMP_ATTEMPTS => attempts += 1,
+            Err(err) if (is_incomplete || err.is_busy()) && attempts < MAX_DUMP_ATTEMPTS => attempts += 1,
             result => return result,
         }
     }
+}
+
+/// Whether the library cannot parse one object of a dump. That is another program's object, and must not hide ours.
+fn is_unreadable_object(err: &rtnetlink::Error) -> bool {
+    matches!(err, rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. }))
 }
 
 impl Netlink {
@@ -155,16 +165,16 @@ impl Netlink {
 
     /// All interfaces.
     pub(crate) async fn links(&self) -> Result<Vec<Link>, KernelError> {
-        let links = dump("interfaces", || self.handle.link().get().execute()).await?;
+        let links = dump("interfaces", || self.handle.link().dump().execute()).await?;
         Ok(links.into_iter().map(Link::from).collect())
     }
 
     pub(crate) async fn link(&self, name: &str) -> Result<Option<Link>, KernelError> {
-        Self::find_link(self.handle.link().get().match_name(name), name).await
+        Self::find_link(self.handle.link().dump().match_name(name), name).await
     }
 
     pub(crate) async fn link_at(&self, index: u32) -> Result<Option<Link>, KernelError> {
-        Self::find_link(self.handle.link().get().match_index(index), &index.to_string()).await
+        Self::find_link(self.handle.link().dump().match_ifindex(index), &index.to_string()).await
     }
 
     async fn find_link(request: LinkGetRequest, name: &str) -> Result<Option<Link>, KernelError> {
@@ -187,7 +197,7 @@ impl Netlink {
 
     /// Succeeds if the interface does not exist.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), KernelError> {
-        let deleted = self.handle.link().del(index).execute().await;
+        let deleted = self.handle.link().del_ifindex(index).execute().await;
         match deleted.map_err(|err| KernelError::from_netlink(format!("delete interface {index}"), err)) {
             Err(err) if !err.is_not_found() => Err(err),
             _ => Ok(()),
@@ -199,7 +209,7 @@ impl Netlink {
         &self,
         index: Option<u32>,
     ) -> Result<Vec<(Ipv4Addr, u8, AddressMessage)>, KernelError> {
-        let all = dump("addresses", || self.handle.address().get().execute()).await?;
+        let all = dump("addresses", || self.handle.address().dump().execute()).await?;
         let of_interface = all.into_iter().filter(|message| index.is_none_or(|index| message.header.index == index));
         Ok(of_interface
             .filter_map(|message| {
@@ -213,7 +223,7 @@ impl Netlink {
     }
 
     pub(crate) async fn add_address(&self, index: u32, address: Ipv4Addr, len: u8) -> Result<(), KernelError> {
-        let added = self.handle.address().add(index, IpAddr::V4(address), len).replace().execute().await;
+        let added = self.handle.address().replace_ip(index, IpAddr::V4(address), len).execute().await;
         added.map_err(|err| KernelError::from_netlink(format!("add address {address}/{len}"), err))
     }
 
@@ -242,19 +252,19 @@ impl Netlink {
 
     /// Returns the IPv4 routes of a table, except those that the kernel created itself.
     pub(crate) async fn routes(&self, table: u8) -> Result<Vec<RouteMessage>, KernelError> {
-        let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let mut routes = dump("routes", || self.handle.route().get(query.clone()).execute()).await?;
+        let mut routes =
+            dump("routes", || self.handle.route().dump().match_family(AddressFamily::Inet).execute()).await?;
         routes.retain(|route| route.header.protocol != RouteProtocol::Kernel && route.header.table == table);
         Ok(routes)
     }
 
     pub(crate) async fn add_route(&self, message: RouteMessage, to: Ipv4Net) -> Result<(), KernelError> {
-        let added = self.handle.route().add(message).replace().execute().await;
+        let added = self.handle.route().replace(message).execute().await;
         added.map_err(|err| KernelError::from_netlink(format!("route {to}"), err))
     }
 
     pub(crate) async fn add_gateway_route(&self, message: RouteMessage) -> Result<(), KernelError> {
-        let added = self.handle.route().add(message).replace().execute().await;
+        let added = self.handle.route().replace(message).execute().await;
         added.map_err(|err| KernelError::from_netlink("set the route through the gateway", err))
     }
 
@@ -270,7 +280,7 @@ impl Netlink {
 
 /// Returns a route through `gateway`. Without a destination, it is the default route.
 pub(crate) fn gateway_route(destination: Option<Ipv4Net>, gateway: Ipv4Addr, index: u32) -> RouteMessage {
-    let mut route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).output_interface(index);
+    let mut route = RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(gateway).output_interface(index);
     if let Some(network) = destination {
         route = route.destination_prefix(network.address(), network.prefix_len());
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use nix::errno::Errno;
-use rtnetlink::LinkVxlan;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVxlan};
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
+use rtnetlink::{LinkVxlan, NeighbourMessageBuilder};
 
 use crate::bridge::missing;
 use crate::kernel::{Link, Netlink, change, dump, netlink_error};
@@ -165,17 +165,15 @@ async fn apply_forwarding(
         }
     }
     for (mac, destination) in desired.iter().filter(|(mac, _)| !up_to_date.contains_key(mac)) {
-        netlink
-            .handle
-            .neighbours()
-            .add_bridge(device.index, &mac.0)
+        let entry = NeighbourMessageBuilder::new()
+            .family(AddressFamily::Bridge)
+            .ifindex(device.index)
+            .link_layer_address(&mac.0)
             .flags(NeighbourFlags::Own)
             .state(NeighbourState::Permanent)
-            .destination(IpAddr::V4(*destination))
-            .replace()
-            .execute()
-            .await
-            .map_err(|err| netlink_error(format!("forward {mac} to host {destination}"), err))?;
+            .destination(IpAddr::V4(*destination));
+        let replaced = netlink.handle.neighbour().replace(entry.build()).execute().await;
+        replaced.map_err(|err| netlink_error(format!("forward {mac} to host {destination}"), err))?;
         changes += 1;
     }
     Ok(changes)
@@ -201,16 +199,13 @@ async fn apply_neighbours(
         }
     }
     for (address, mac) in desired.iter().filter(|(address, _)| !up_to_date.contains_key(address)) {
-        netlink
-            .handle
-            .neighbours()
-            .add(device.index, IpAddr::V4(*address))
+        let entry = NeighbourMessageBuilder::new()
+            .ifindex(device.index)
+            .destination(IpAddr::V4(*address))
             .link_layer_address(&mac.0)
-            .state(NeighbourState::Permanent)
-            .replace()
-            .execute()
-            .await
-            .map_err(|err| netlink_error(format!("make {address} the neighbour {mac}"), err))?;
+            .state(NeighbourState::Permanent);
+        let replaced = netlink.handle.neighbour().replace(entry.build()).execute().await;
+        replaced.map_err(|err| netlink_error(format!("make {address} the neighbour {mac}"), err))?;
         changes += 1;
     }
     Ok(changes)
@@ -221,14 +216,14 @@ async fn entries(
     device: &Link,
     family: AddressFamily,
 ) -> Result<Vec<NeighbourMessage>, KernelError> {
-    let list = || netlink.handle.neighbours().get().set_address_family(family).execute();
+    let list = || netlink.handle.neighbour().dump().match_family(family).execute();
     let mut entries = dump("neighbours", list).await?;
     entries.retain(|entry| entry.header.ifindex == device.index);
     Ok(entries)
 }
 
 async fn delete_entry(netlink: &Netlink, entry: NeighbourMessage) -> Result<(), KernelError> {
-    match netlink.handle.neighbours().del(entry).execute().await {
+    match netlink.handle.neighbour().del(entry).execute().await {
         Ok(()) => Ok(()),
         Err(err) => match netlink_error("delete a neighbour", err) {
             err if err.is_not_found() => Ok(()),

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteScope};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteMetricLock, RouteScope,
+};
 
 use crate::kernel::{Link, Netlink};
 use crate::{Ipv4Net, KernelError};
 
 pub(crate) const MAIN_TABLE: u8 = 254;
-/// The bit of `RTAX_MTU`.
-const MTU_LOCK: u32 = 1 << 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Route {
@@ -42,15 +42,15 @@ pub(crate) async fn apply(
         }
     }
     for (to, route) in &missing {
-        let builder = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to.address(), to.prefix_len());
+        let builder = RouteMessageBuilder::<Ipv4Addr>::new_static().destination_prefix(to.address(), to.prefix_len());
         let mut message = builder.output_interface(device.index).table_id(table.into()).build();
         message.attributes.extend(route.source.map(|source| RouteAttribute::PrefSource(RouteAddress::Inet(source))));
-        let lock = |mtu| RouteAttribute::Metrics(vec![RouteMetric::Lock(MTU_LOCK), RouteMetric::Mtu(mtu)]);
+        let lock = |mtu| RouteAttribute::Metrics(vec![RouteMetric::Lock(RouteMetricLock::Mtu), RouteMetric::Mtu(mtu)]);
         message.attributes.extend(route.locked_mtu.map(lock));
         match route.gateway {
             Some(gateway) => {
                 message.attributes.push(RouteAttribute::Gateway(RouteAddress::Inet(gateway)));
-                message.header.flags |= RouteFlags::Onlink;
+                message.header.flags |= RouteFlags::OnLink;
             }
             None => message.header.scope = RouteScope::Link,
         }

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::time::Duration;
 
 use nix::libc;
-use rtnetlink::sys::protocols::NETLINK_SOCK_DIAG;
 use rtnetlink::sys::{Socket, SocketAddr};
 
 const NLMSG_ERROR: u16 = 2;
@@ -51,7 +50,7 @@ pub(crate) struct SocketTable(Socket);
 
 impl SocketTable {
     pub(crate) fn open() -> io::Result<Self> {
-        let socket = Socket::new(NETLINK_SOCK_DIAG)?;
+        let socket = Socket::new(libc::NETLINK_SOCK_DIAG)?;
         socket.connect(&SocketAddr::new(0, 0))?;
         Ok(Self(socket))
     }
@@ -82,15 +81,10 @@ impl SocketTable {
     fn exchange(&self, request: &[u8], mut visit: impl FnMut(&[u8])) -> io::Result<()> {
         self.0.send(request, 0)?;
 
-        let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+        let mut buffer = vec![0; BUFFER_BYTES];
         loop {
-            buffer.clear();
-            match self.0.recv(&mut buffer, 0) {
-                Err(err) if err.kind() == io::ErrorKind::Interrupted => continue,
-                received => received?,
-            };
-
-            let mut rest = buffer.as_slice();
+            let length = self.0.recv(&mut buffer, 0)?;
+            let mut rest = &buffer[..length];
             while let Some((kind, payload)) = next_message(&mut rest) {
                 if kind == NLMSG_DONE || kind == NLMSG_ERROR {
                     let code = bytes_at(payload, 0).map_or(0, i32::from_ne_bytes);

@@ -2,7 +2,6 @@
 //!
 //! The locks belong to a session in the platform's server, so they end with the job, however it ends.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use sqlx::{Connection as _, Executor as _, PgConnection};
@@ -47,7 +46,7 @@ impl<'a> AppLocks<'a> {
     }
 
     /// Takes the locks again after a failover. The restore goes on meanwhile, because it may have stopped an app.
-    pub(crate) async fn keep(&mut self) -> Infallible {
+    pub(crate) async fn keep(&mut self) -> ! {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if let Some(session) = &mut self.session

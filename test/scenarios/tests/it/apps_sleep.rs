@@ -9,7 +9,7 @@ mod slow {
     use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, seeded_rng};
     use http::Method;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use serde_json::json;
 
     const ROUNDS: usize = 200;

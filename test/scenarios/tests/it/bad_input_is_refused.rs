@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use flynn_harness::{Cluster, ClusterOptions, repeats};
 use flynn_scenarios::{Node, check_numbered, cluster, counting_job, seeded_rng, shell};
 use flynn_types::host::JobStatus;
-use rand::{Rng as _, RngCore as _};
+use rand::{Rng as _, RngExt as _};
 
 /// How long to wait where no response is expected.
 const NO_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);

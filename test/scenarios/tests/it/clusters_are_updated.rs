@@ -9,7 +9,7 @@ use flynn_scenarios::{CHANGE_TIMEOUT, Node, Servers, block_on, seeded_rng, under
 use flynn_types::controller::App;
 use flynn_types::host::metadata;
 use http::Method;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use serde_json::Value;
 
@@ -126,7 +126,7 @@ mod slow {
         let (servers, shop, update) = cluster(Servers::release);
         let platform = &servers.platform;
         let mut rng = seeded_rng("update");
-        let mut moments = (0..STEPS).choose_multiple(&mut rng, 3);
+        let mut moments = (0..STEPS).sample(&mut rng, 3);
         moments.sort_unstable();
         let mut faults: Vec<fn(&Servers, usize, usize)> = vec![kill_daemon, kill_system_job, cut_power];
         let ((), writes) = while_writing(platform, &shop, &HOSTS, |_| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use flynn_harness::{ClusterOptions, repeats};
 use flynn_scenarios::{Node, SETTLE_TIMEOUT, block_on, check_numbered, cluster, counting_job, seeded_rng};
 use flynn_types::host::JobStatus;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// Lines of a job that exits by itself.
 const LINES: u64 = 60;

@@ -8,7 +8,7 @@ use flynn_scenarios::{
     wait_until_formed, with_service,
 };
 use flynn_types::host::{ActiveJob, JobStatus};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 const SERVICE: &str = "scenario-steady";
 /// An instance expires within this time without heartbeats.

@@ -7,7 +7,7 @@ use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, seeded_rng, serv
 use flynn_types::controller::{App, JobState, Release};
 use flynn_types::host::{ActiveJob, metadata};
 use http::Method;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use flynn_harness::{ClusterOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on, seeded_rng};
 use flynn_types::controller::ScheduledRun;
 use flynn_types::host::{ActiveJob, metadata};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::users_push_code::Repository;

@@ -260,7 +260,7 @@ fn tokens_push_only_with_permission(platform: &Platform, site: &Repository<'_>) 
 fn system_apps_die_during_pushes(platform: &Platform, site: &Repository<'_>) {
     let mut random = seeded_rng("users_push_code");
     let parts = [("controller", "web"), ("blobstore", "web"), ("gitreceive", "app")];
-    for (app, kind) in parts.into_iter().choose_multiple(&mut random, repeats().div_ceil(10)) {
+    for (app, kind) in parts.into_iter().sample(&mut random, repeats().div_ceil(10)) {
         site.commit("index.html", &format!("without {app}\n"));
         let ((succeeded, output), load) = under_load(platform, "site", || {
             std::thread::scope(|scope| {

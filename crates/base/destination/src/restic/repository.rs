@@ -83,5 +83,5 @@ impl Bucket {
 /// The manual has the same rule as a command. A password reveals neither the key nor the password of another repository.
 fn password(key_file: &str, folder: &str) -> String {
     let key = key_file.lines().map(str::trim).find(|line| line.parse::<Key>().is_ok()).unwrap_or_default();
-    format!("{:x}", Sha256::digest(format!("{} {folder}\n", key.to_ascii_uppercase())))
+    hex::encode(Sha256::digest(format!("{} {folder}\n", key.to_ascii_uppercase())))
 }

@@ -173,7 +173,7 @@ impl Server {
 
     async fn write(&self, target: Target<'_>, name: &str, content: Bytes) -> io::Result<Response> {
         // This also keeps a backup from overwriting an object with other content.
-        if matches!(target, Target::File(_, hash) if *hash != format!("{:x}", Sha256::digest(&content))) {
+        if matches!(target, Target::File(_, hash) if *hash != hex::encode(Sha256::digest(&content))) {
             return Ok(StatusCode::BAD_REQUEST.into_response());
         }
 

@@ -31,7 +31,7 @@ impl Egress {
     /// Uses HTTP proxies, with the values that `http_proxy`, `https_proxy` and `no_proxy` have for curl.
     #[must_use]
     pub fn with_proxies(mut self, http: &str, https: &str, exceptions: &str) -> Self {
-        self.proxies = Some(Arc::new(Matcher::builder().http(http).https(https).no(exceptions).build()));
+        self.proxies = Some(Arc::new(Matcher::builder().http(http).https(https).no(exceptions).build_lossy()));
         self
     }
 

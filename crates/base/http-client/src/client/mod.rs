@@ -161,7 +161,7 @@ impl Client {
     /// Like [`Client::with_basic_auth`], with the whole value of the `Authorization` header.
     #[must_use]
     pub fn with_authorization(mut self, value: &str) -> Self {
-        self.authorization = HeaderValue::from_str(value).ok().map(|mut value| {
+        self.authorization = HeaderValue::from_bytes(value.as_bytes()).ok().map(|mut value| {
             value.set_sensitive(true);
             value
         });
@@ -172,7 +172,9 @@ impl Client {
     #[must_use]
     pub fn with_headers<'a>(mut self, headers: impl IntoIterator<Item = (&'a String, &'a String)>) -> Self {
         for (name, value) in headers {
-            if let (Ok(name), Ok(value)) = (name.parse::<header::HeaderName>(), HeaderValue::from_str(value)) {
+            if let (Ok(name), Ok(value)) =
+                (name.parse::<header::HeaderName>(), HeaderValue::from_bytes(value.as_bytes()))
+            {
                 self.headers.insert(name, value);
             }
         }
@@ -457,6 +459,13 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_header_keeps_the_accents_of_a_name() {
+        let (name, value) = ("flynn-author".to_owned(), "Zoë".to_owned());
+        let client = Client::new("http://127.0.0.1").with_headers([(&name, &value)]);
+        assert_eq!(client.headers[&name].as_bytes(), value.as_bytes());
+    }
 
     #[test]
     fn no_id_leaves_its_segment() {

@@ -41,7 +41,7 @@ fn inline_file(content: &str) -> FileSpec {
 
 /// Names the volume that stands for a path. Two paths may have the same words, so the name ends in a digest.
 fn volume_name(path: &str) -> String {
-    let digest = format!("{:x}", Sha256::digest(path));
+    let digest = hex::encode(Sha256::digest(path));
     slug(&format!("{path:.40}-{digest:.6}"))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use flynn_controller::endpoints;
 use flynn_endpoints::Kind;
 use flynn_endpoints::openapi::{Operation, document};
-use schemars::r#gen::SchemaSettings;
+use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 #[test]
@@ -23,9 +23,8 @@ fn the_checked_in_document_is_up_to_date() {
 
 #[test]
 fn validation_covers_exactly_the_fields_of_the_wire_types() {
-    let mut settings = SchemaSettings::draft2019_09();
+    let mut settings = SchemaSettings::draft2020_12();
     settings.inline_subschemas = true;
-    settings.option_add_null_type = false;
     let mut generator = settings.into_generator();
     for Operation { method, path, request, .. } in endpoints().operations {
         let Some(request) = request else { continue };
@@ -42,8 +41,11 @@ fn validation_covers_exactly_the_fields_of_the_wire_types() {
 
 /// Returns `path: type` for a schema and everything nested in it.
 fn wire_fields(schema: &Value, path: &str) -> BTreeSet<String> {
+    // An optional value has null as a second type, or is "any of" its type and null.
+    let schema = schema.pointer("/anyOf/0").unwrap_or(schema);
+    let own_type = schema["type"].as_str().or(schema["type"][0].as_str());
     // An enum with documented variants is "one of" several strings.
-    let json_type = schema["type"].as_str().or(schema["oneOf"][0]["type"].as_str()).unwrap_or("any");
+    let json_type = own_type.or(schema["oneOf"][0]["type"].as_str()).unwrap_or("any");
     let json_type = if schema["format"] == "date-time" { "time" } else { json_type };
     let mut fields = BTreeSet::from([format!("{path}: {json_type}")]);
     if let Some(item) = schema.get("items").or(schema.get("additionalProperties")).filter(|item| **item != false) {

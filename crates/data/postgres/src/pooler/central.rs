@@ -1,6 +1,5 @@
 //! The primary's part of the pool: it runs the central pooler, and disconnects clients at all poolers.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::process::ExitStatus;
@@ -76,8 +75,8 @@ impl Pool {
 }
 
 /// Runs the pooler only while the peer is the primary, so that its clients look for the new one after a failover.
-pub(crate) async fn run(database: &Postgres, peer: &Handle, pool: Option<&Pool>) -> Infallible {
-    let Some(pool) = pool else { return std::future::pending().await };
+pub(crate) async fn run(database: &Postgres, peer: &Handle, pool: Option<&Pool>) -> ! {
+    let Some(pool) = pool else { std::future::pending().await };
     let mut snapshots = peer.watch();
 
     while snapshots.wait_for(PeerSnapshot::runs_as_primary).await.is_ok() {

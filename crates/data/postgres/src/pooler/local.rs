@@ -1,6 +1,5 @@
 //! Runs the pooler of one host for one instance.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -89,7 +88,7 @@ impl LocalPooler {
         result
     }
 
-    async fn follow_primaries(&self, mut follower: Follower, registration: &Registration) -> io::Result<Infallible> {
+    async fn follow_primaries(&self, mut follower: Follower, registration: &Registration) -> io::Result<!> {
         loop {
             follower.wait_for_change().await;
 
@@ -107,7 +106,7 @@ impl LocalPooler {
     }
 
     /// Pauses, and tells the primary when the open transactions have ended. Returns only if that fails.
-    async fn pause(&self, registration: &Registration) -> io::Result<Infallible> {
+    async fn pause(&self, registration: &Registration) -> io::Result<!> {
         self.console()?.pause().await?;
 
         let mut paused = self.instance.clone();

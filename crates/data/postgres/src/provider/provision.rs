@@ -1,7 +1,7 @@
 //! Creates and removes a database together with its role.
 
 use flynn_types::secret::Secret;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tracing::warn;
 
 use crate::logins::has_role;

@@ -1,7 +1,6 @@
 //! Applies the limits while this peer's server takes writes.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl Enforcer {
         Self { database, peer, discovery, quotas, memory, state: tokio::sync::Mutex::default() }
     }
 
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         loop {
             let started_at = Instant::now();
             let free_bytes = self.free_bytes();

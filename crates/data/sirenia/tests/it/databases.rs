@@ -137,7 +137,7 @@ pub(crate) struct FlakyVolume {
 #[async_trait]
 impl GenerationStore for FlakyVolume {
     async fn save_generation(&self, generation: u64) -> io::Result<()> {
-        let refuses = self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let refuses = self.refusals.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if refuses.is_ok() {
             return Err(io::ErrorKind::StorageFull.into());
         }

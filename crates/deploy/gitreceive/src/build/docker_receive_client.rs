@@ -2,6 +2,7 @@
 
 use std::io::{self, Seek as _};
 
+use digest_io::IoWrapper;
 use flynn_controller_client::ClientError;
 use flynn_dockerfile::{Image, builder_layer};
 use flynn_http::path_segment;
@@ -57,12 +58,12 @@ pub(crate) async fn layer_exists(config: &Config, layer: &str) -> Result<bool, D
 pub(crate) async fn ensure_builder_layer(config: &Config) -> Result<ImageLayer, DockerfileError> {
     let packed = blocking(|| {
         let mut file = tempfile::tempfile()?;
-        let mut hash = Sha256::new();
+        let mut hash = IoWrapper(Sha256::new());
         builder_layer::pack(io::BufWriter::with_capacity(1 << 18, &file))?;
         file.rewind()?;
         io::copy(&mut file, &mut hash)?;
         file.rewind()?;
-        Ok((file, hex::encode(hash.finalize())))
+        Ok((file, hex::encode(hash.0.finalize())))
     });
     let (file, id) = packed.await.flatten().map_err(DockerfileError::Tools)?;
     let path = format!("/layer/{id}");

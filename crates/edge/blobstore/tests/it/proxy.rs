@@ -41,7 +41,7 @@ impl Proxy {
 async fn forward(listener: TcpListener, server: u16, cut: watch::Receiver<()>, refuse: Arc<AtomicU32>) {
     let mut connections = JoinSet::new();
     while let Ok((mut client, _)) = listener.accept().await {
-        if refuse.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if refuse.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             continue;
         }
         let mut cut = cut.clone();

@@ -254,6 +254,6 @@ fn tag(algorithm: &'static aws_lc_rs::digest::Algorithm, content: &[u8]) -> Stri
 /// Returns random bytes.
 pub(crate) fn random(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    rand::Rng::fill(&mut rand::rng(), &mut bytes[..]);
+    rand::RngExt::fill(&mut rand::rng(), &mut bytes[..]);
     bytes
 }

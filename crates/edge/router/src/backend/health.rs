@@ -198,7 +198,7 @@ impl Backend {
     /// Like [`Self::allows_keep_alive`], but also counts a request towards the end of a suspension.
     pub(crate) fn grant_keep_alive(&self) -> bool {
         let count_down = |requests: u32| requests.checked_sub(1);
-        self.requests_without_keep_alive.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_err()
+        self.requests_without_keep_alive.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_err()
     }
 
     /// Suspends keep-alive for this many requests. Returns false if it was suspended already.

@@ -33,7 +33,8 @@ pub(crate) fn redirect(host: &str, path_and_query: &str, https_port: u16) -> Opt
         return None;
     }
     let path = if path_and_query.starts_with('/') { path_and_query } else { "/" };
-    HeaderValue::from_str(&format!("https://{name}{port}{path}")).ok()
+    // A path may have bytes beyond ASCII, which `from_str` refuses.
+    HeaderValue::from_bytes(format!("https://{name}{port}{path}").as_bytes()).ok()
 }
 
 #[cfg(test)]
@@ -44,6 +45,7 @@ mod tests {
     fn a_redirect_keeps_host_path_and_query() {
         for (host, path, port, to) in [
             ("a.org", "/x/y?z=1&y=%20", 443, Some("https://a.org/x/y?z=1&y=%20")),
+            ("a.org", "/bücher?q=ä", 443, Some("https://a.org/bücher?q=ä")),
             ("a.org", "/", 4433, Some("https://a.org/")),
             ("a.org:80", "/", 443, Some("https://a.org/")),
             ("a.org:8080", "/x", 4433, Some("https://a.org:4433/x")),
@@ -57,7 +59,7 @@ mod tests {
             ("a b", "/", 443, None),
         ] {
             let found = redirect(host, path, port);
-            assert_eq!(found.as_ref().map(|to| to.to_str().unwrap()), to, "{host}{path}");
+            assert_eq!(found.as_ref().map(|to| str::from_utf8(to.as_bytes()).unwrap()), to, "{host}{path}");
         }
     }
 

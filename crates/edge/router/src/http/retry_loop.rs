@@ -1,6 +1,5 @@
 //! Sends one request to a backend, and retries where [`retry::decide`] allows it.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -252,7 +251,7 @@ impl RetryLoop<'_> {
     }
 
     /// Frees a backend that may be waiting on an idle connection instead of this attempt's new one.
-    async fn unblock(&self, backend: &Backend, attempt: &Attempt<'_>) -> Infallible {
+    async fn unblock(&self, backend: &Backend, attempt: &Attempt<'_>) -> ! {
         if attempt.protocol == BackendProtocol::Http1 && !attempt.reused {
             suspend_keep_alive_when_silent(backend, &self.worker.shared).await;
         }

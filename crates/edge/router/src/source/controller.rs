@@ -15,7 +15,7 @@ use flynn_controller_client::{Client, ClientError, RouteChange, RouteEvent};
 pub use flynn_controller_client::{Endpoint, Endpoints};
 use flynn_tasks::Backoff;
 use futures_util::StreamExt as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 

@@ -329,7 +329,7 @@ async fn http2_opens_no_tunnels() {
     for (name, fields) in [("CONNECT", plain.to_vec()), ("extended CONNECT", extended)] {
         let mut client = Http2::connect(&rig, &authority).await;
         let first = client.next().await.expect("settings");
-        let offers = first.payload.chunks_exact(6).any(|setting| setting[..2] == [0, 8]);
+        let offers = first.payload.as_chunks::<6>().0.iter().any(|setting| setting[..2] == [0, 8]);
         assert!(first.kind == SETTINGS && !offers, "ENABLE_CONNECT_PROTOCOL is not offered: {first:?}");
         client.send(&frame(HEADERS, END_HEADERS, 1, &block(&fields))).await;
         let end = client.end_of(1).await;

@@ -15,7 +15,7 @@ use flynn_router::{Router, RunningRouter, Sockets};
 use flynn_telemetry::Metrics;
 use flynn_types::router::{Certificate, Route, RouteKind};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::backend::Backend;
 use crate::client::Client;

@@ -205,8 +205,8 @@ impl Cgroups {
 
     /// Returns the file through which cgroup v1 sends OOM notifications to an eventfd.
     pub(crate) fn oom_control(&self, cgroup: &str) -> Option<PathBuf> {
-        Some(self.hierarchies.directory("memory", cgroup)?.join("memory.oom_control"))
-            .filter(|_| matches!(self.hierarchies, Hierarchies::V1 { .. }))
+        let directory = self.hierarchies.directory("memory", cgroup)?;
+        matches!(self.hierarchies, Hierarchies::V1 { .. }).then(|| directory.join("memory.oom_control"))
     }
 
     /// The file that counts processes killed for lack of memory.

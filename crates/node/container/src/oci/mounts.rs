@@ -163,6 +163,10 @@ fn job_mount(requested: &host::Mount) -> Result<Value, InvalidSpec> {
         options.push("ro");
     }
     options.extend(requested.data.split(',').filter(|option| !option.is_empty()));
+    // This is the kernel's default. The runtime would take the mode of the folder that the mount covers.
+    if requested.device == "tmpfs" && !options.iter().any(|option| option.starts_with("mode=")) {
+        options.push("mode=1777");
+    }
     Ok(mount(&requested.device, &requested.target, absolute(location)?, &options))
 }
 

@@ -209,6 +209,20 @@ fn mounts_of_jobs_are_bound_without_set_id_programs_and_devices() {
 }
 
 #[test]
+fn any_user_may_write_to_a_tmpfs_that_names_no_mode() {
+    let mut spec = spec();
+    spec.mounts = vec![host::Mount {
+        location: "/scratch".into(),
+        target: "tmpfs".into(),
+        writeable: true,
+        device: "tmpfs".into(),
+        ..host::Mount::default()
+    }];
+    let config = config(&spec, &ProfileGrants::default(), "/c", &host()).unwrap();
+    assert_eq!(mount_at(&config, "/scratch")["options"], json!(["mode=1777"]));
+}
+
+#[test]
 fn mounts_need_an_absolute_path() {
     let mut spec = spec();
     spec.volumes = vec![Mount { source: "/vol/1".into(), target: "data".into(), writeable: true }];

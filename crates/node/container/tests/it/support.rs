@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use flynn_container::{Container, ContainerSpec, Limits, Reconnect, Runtime, RuntimeConfig};
+use flynn_test_support::checkout;
 use flynn_types::init::{ExitRecord, InitConfig, InitState, files, spool};
 
 /// The timeout for every wait, generous even on a busy machine.
@@ -22,21 +23,15 @@ pub(crate) struct Sandbox {
     pub(crate) runtime: Runtime,
 }
 
-/// Returns cargo's target directory. This test is in `<target>/<profile>/deps`.
-fn target() -> PathBuf {
-    std::env::current_exe().unwrap().ancestors().nth(3).expect("a target folder").to_owned()
-}
-
 fn program(candidates: &[PathBuf], advice: &str) -> PathBuf {
     candidates.iter().find(|path| path.is_file()).unwrap_or_else(|| panic!("none of {candidates:?}: {advice}")).clone()
 }
 
 pub(crate) fn runtime(cgroup_root: &str) -> Runtime {
-    let profile = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
-    let supervisor = program(&[profile.join("examples/supervise")], "cargo build -p flynn-container --examples");
+    let supervisor = program(&[checkout::program("examples/supervise")], "cargo build -p flynn-container --examples");
     let init = match std::env::var_os("FLYNN_INIT") {
         Some(init) => init.into(),
-        None => program(&[target().join("programs/flynn-init")], "run this test by script/check or script/test"),
+        None => program(&[checkout::static_init()], "run this test by script/check or script/test"),
     };
     let config = RuntimeConfig {
         supervisor: vec![supervisor.display().to_string()],

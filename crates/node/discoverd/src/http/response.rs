@@ -57,7 +57,7 @@ pub(super) fn redirect(status: StatusCode, location: &str, is_get: bool) -> Resp
     } else {
         with_body(status, None, Bytes::new())
     };
-    if let Ok(location) = HeaderValue::from_str(location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response

@@ -32,7 +32,7 @@ pub(super) async fn add(
         return Err(ApiError::validation("url", "must be an http or https URL").into());
     }
     for (name, value) in &webhook.headers {
-        if name.parse::<HeaderName>().is_err() || HeaderValue::from_str(value).is_err() {
+        if name.parse::<HeaderName>().is_err() || HeaderValue::from_bytes(value.as_bytes()).is_err() {
             let reason = format!("{name:?} cannot be sent: its name is invalid, or its value has a line break");
             return Err(ApiError::validation("headers", &reason).into());
         }

@@ -1,6 +1,7 @@
 //! Jobs in real containers. They need root, and `flynn-init` as `script/check` makes it.
 
 use flynn_container::{Runtime, RuntimeConfig};
+use flynn_test_support::checkout;
 use flynn_types::host::attach::{self, Frame};
 use flynn_types::host::{AttachRequest, Job, JobEventKind, JobStatus, Mountspec, VolumeBinding, VolumeInfo};
 
@@ -35,14 +36,10 @@ impl Fixture {
     }
 
     pub(crate) fn runtime_config(&self) -> RuntimeConfig {
-        // This test is in `<target>/<profile>/deps`.
-        let test = std::env::current_exe().unwrap();
-        let profile = test.ancestors().nth(2).unwrap();
-        let target = test.ancestors().nth(3).unwrap();
-        let init = target.join("programs/flynn-init");
+        let init = checkout::static_init();
         assert!(init.exists(), "run this test by script/check or script/test");
         RuntimeConfig {
-            supervisor: vec![profile.join("examples/supervise_jobs").to_str().unwrap().to_owned()],
+            supervisor: vec![checkout::program("examples/supervise_jobs").to_str().unwrap().to_owned()],
             cgroup_root: self.cgroups.0.clone(),
             ..RuntimeConfig::new(init)
         }

@@ -114,8 +114,8 @@ async fn webhooks_report_job_and_daemon_events_without_secrets() {
     assert_eq!(host.json("POST", "/host/webhooks", &json!({"url": "file:///etc/passwd"})).await.status, 400);
     let pasted = json!({"url": url, "headers": {"Authorization": "Bearer abc\n"}});
     assert_eq!(host.json("POST", "/host/webhooks", &pasted).await.status, 400);
-    let added = host.json("POST", "/host/webhooks", &json!({"id": "w", "url": url, "headers": {"x-a": "b"}})).await;
-    assert_eq!((added.status, &added.json()["headers"]), (200, &json!({"x-a": "b"})));
+    let added = host.json("POST", "/host/webhooks", &json!({"id": "w", "url": url, "headers": {"x-a": "Zoë"}})).await;
+    assert_eq!((added.status, &added.json()["headers"]), (200, &json!({"x-a": "Zoë"})));
     let mut invalid = job("host1-1");
     invalid.partition = "nonexistent".into();
     invalid.config.env.insert("PASSWORD".into(), "hunter2".into());

@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use flynn_types::host::SinkCursor;
 use flynn_types::time::GoTime;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::{Instant, timeout};
 
 use super::config::Target;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use flynn_logmux::LogMux;
 use flynn_types::init::SpoolProgress;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::watch;
 
 use crate::support::{APP, Spool, config, job, read_log, with_timeout};

@@ -1,9 +1,8 @@
 //! The routing rules that send the cluster's TCP ports to the tunnel's table.
 
-use rtnetlink::IpVersion;
-use rtnetlink::packet_route::IpProtocol;
 use rtnetlink::packet_route::route::RouteProtocol;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
+use rtnetlink::packet_route::{AddressFamily, IpProtocol};
 
 use super::JOIN_SOURCE_PORT;
 use crate::KernelError;
@@ -30,10 +29,18 @@ impl Rule {
 
     /// Returns a rule for each direction.
     fn for_port(port: u16, priority: u32, action: RuleAction, target: &RuleAttribute) -> [Self; 2] {
-        let range = RulePortRange { start: port, end: port };
+        let range = RulePortRange::new(port, port);
         [RuleAttribute::SourcePortRange(range), RuleAttribute::DestinationPortRange(range)].map(|ports| {
             Self::new(priority, action, [RuleAttribute::IpProtocol(IpProtocol::Tcp), ports, target.clone()])
         })
+    }
+
+    fn message(&self) -> RuleMessage {
+        let mut message = RuleMessage::default();
+        message.header.family = AddressFamily::Inet;
+        message.header.action = self.action;
+        message.attributes.clone_from(&self.attributes);
+        message
     }
 
     fn matches(&self, message: &RuleMessage) -> bool {
@@ -55,13 +62,17 @@ pub(super) async fn remove(netlink: &Netlink) -> Result<(), KernelError> {
 }
 
 async fn replace(netlink: &Netlink, desired: Vec<Rule>) -> Result<(), KernelError> {
-    let mut existing = dump("routing rules", || netlink.handle.rule().get(IpVersion::V4).execute()).await?;
+    let mut existing =
+        dump("routing rules", || netlink.handle.rule().dump().match_family(AddressFamily::Inet).execute()).await?;
     existing.retain(is_ours);
     for rule in desired.iter().filter(|rule| !existing.iter().any(|message| rule.matches(message))) {
-        let mut request = netlink.handle.rule().add().v4().action(rule.action);
-        request.message_mut().header.table = 0;
-        request.message_mut().attributes.clone_from(&rule.attributes);
-        request.execute().await.map_err(|err| netlink_error("add a routing rule", err))?;
+        netlink
+            .handle
+            .rule()
+            .add(rule.message())
+            .execute()
+            .await
+            .map_err(|err| netlink_error("add a routing rule", err))?;
     }
     for stale in existing.into_iter().filter(|message| !desired.iter().any(|rule| rule.matches(message))) {
         netlink.handle.rule().del(stale).execute().await.map_err(|err| netlink_error("delete a routing rule", err))?;

@@ -1,10 +1,13 @@
 //! Repair of external changes, and clean-up.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
 
 use flynn_network::Network;
 
-use crate::lan::{Echo, Host, Lan, exists, interfaces, ping, run, wait_until, wait_until_reachable};
+use crate::lan::{Echo, Host, Lan, exists, inside, interfaces, ping, run, wait_until, wait_until_reachable};
 
 #[test]
 fn external_changes_are_repaired() {
@@ -145,6 +148,21 @@ fn after_clean_up_nothing_is_left() {
         assert_eq!(kernel_state(&one), before, "{round}");
         assert!(!exists(&one.pin(&a.job)));
     }
+}
+
+#[test]
+fn an_interface_that_someone_has_described_in_latin_1_does_not_stop_the_clean_up() {
+    let lan = Lan::new();
+    let mut one = lan.start_host(1);
+    one.stop();
+
+    let mut describe = Command::new("ip");
+    describe.args(["link", "set", "lo", "alias"]).arg(OsStr::from_bytes(b"B\xfcro"));
+    assert!(inside(&one.namespace, || describe.status()).unwrap().success());
+
+    let config = one.config.clone();
+    one.run(async move { Network::clean_up(&config).await }).unwrap();
+    assert!(!interfaces(&one).contains(&one.config.bridge_name));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine as _};
 use flynn_types::secret::Secret;
-use rand::RngCore as _;
+use rand::Rng as _;
 use serde::Deserialize;
 use uuid::Uuid;
 

@@ -74,7 +74,7 @@ impl Store {
             file.as_file().write_all(chunk.as_ref())?;
         }
 
-        if format!("{:x}", digest.finalize()) != id {
+        if hex::encode(digest.finalize()) != id {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "its content does not match its id"));
         }
         file.commit()
@@ -111,7 +111,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Store { dir: dir.path().into(), config_dir: dir.path().into(), bin_dir: dir.path().into() };
         fs::create_dir(store.layers_dir()).unwrap();
-        let id = format!("{:x}", Sha512_256::digest("a stack"));
+        let id = hex::encode(Sha512_256::digest("a stack"));
         let chunks = |texts: [&'static str; 2]| futures_util::stream::iter(texts.map(Ok));
 
         store.add_earlier_layer(&id, chunks(["a ", "sta"])).await.unwrap_err();

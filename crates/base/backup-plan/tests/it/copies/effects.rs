@@ -14,7 +14,7 @@ use flynn_backup_plan::copies::{
 use flynn_types::backup::{
     BackupCopy, BackupOptions, BackupSettings, BackupState, Contents, CopyState, Destination, SavedDatabase,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::invariants;
 use super::state::{File, FileKey, Health, PLATFORM, key_of};
@@ -120,7 +120,7 @@ impl Records for Controller {
         (summary.backup, summary.created_at) = (run.backup.id.clone(), run.backup.created_at);
         (summary.item, summary.kind, summary.description) = (item.id.clone(), item.kind, item.description.clone());
 
-        let place = Some(run.place.clone()).filter(|_| !self.has(Mutation::PlaceRecordedAfterWrite));
+        let place = (!self.has(Mutation::PlaceRecordedAfterWrite)).then(|| run.place.clone());
         let contents = Contents::default();
         let copy = StoredCopy { summary, contents, place, snapshot: None, has_own_file: true, gone_since: None };
         self.request(Part::Tables, move |world| {

@@ -9,7 +9,7 @@ use flynn_backup_plan::copies::{audit, schedule};
 use flynn_types::backup::{BackupOptions, Destination};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 pub(crate) use self::state::State;

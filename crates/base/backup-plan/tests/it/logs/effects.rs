@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_backup_plan::logs::{Addition, Archive, Archived, Servers};
 use flynn_types::backup::LogMark;
-use rand::Rng as _;
+use rand::RngExt as _;
 use uuid::Uuid;
 
 use super::server::{Object, Server};

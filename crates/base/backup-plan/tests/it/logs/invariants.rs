@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_backup_plan::logs::{Archived, KEPT_TIME, times};
 use flynn_types::backup::TimeRange;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::server::{Commit, Object};
@@ -82,7 +82,7 @@ pub(super) fn check_offers(world: &mut World, has_faults: bool) {
     for (source, (ranges, records)) in [("the controller", of_records), ("the index", read_index(&world.logs))] {
         let mut seconds = Vec::new();
         let sample_size = if has_faults { 2 } else { ranges.len() };
-        for (from, to) in ranges.choose_multiple(&mut world.rng, sample_size).chain(ranges.last()).map(bounds) {
+        for (from, to) in ranges.sample(&mut world.rng, sample_size).chain(ranges.last()).map(bounds) {
             seconds.extend([
                 from,
                 to,

@@ -14,7 +14,7 @@ use flynn_backup_plan::logs::{Archived, Archiver, Upkeep, times};
 use flynn_destination::log_index::{Summary, generation_id};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join4};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use self::server::{Object, Server};

@@ -7,7 +7,7 @@ use flynn_operations::StepError;
 use flynn_types::operation::OperationState;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Mutation;
 use super::effects::{SimulatedEffects, next_tick};

@@ -11,7 +11,7 @@ use flynn_types::database::DatabaseLimits;
 use flynn_types::operation::{Operation, OperationStep, RestorePoint};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::Mutation;
 

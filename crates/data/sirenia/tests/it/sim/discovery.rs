@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use flynn_sirenia::{View, WriteFailure};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::ClusterState;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Mutation;
 
@@ -77,7 +77,7 @@ impl Discovery {
     }
 
     /// Returns the newest view, or sometimes an older one, even older than the reader's previous view.
-    pub(crate) fn view(&self, rng: &mut impl Rng, lag: bool) -> View {
+    pub(crate) fn view(&self, rng: &mut impl RngExt, lag: bool) -> View {
         let newest = self.views.len() - 1;
         let position = if lag && rng.random_bool(0.3) { rng.random_range(0..=newest) } else { newest };
         self.views[position].clone()

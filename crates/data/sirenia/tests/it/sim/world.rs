@@ -6,7 +6,7 @@ use flynn_sirenia::{Effect, Event, LocalPeer, RETRY_DELAY, State, Ticket, Volume
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, Freeze, IdKey, PeerId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Mutation;
 use super::database::{Database, LogPosition, Mode};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use flynn_harness::wait_until;
 use flynn_scenarios::{Platform, User};
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::{Database, ENGINES, Engine, Model, Numbers, Step};
 use crate::backups::store::Store;
@@ -81,7 +81,7 @@ impl<'a> World<'a> {
         Database { id: main.id, rows, ..Database::default() }
     }
 
-    pub(super) fn take(&mut self, step: Step, number: usize, random: &mut impl Rng) {
+    pub(super) fn take(&mut self, step: Step, number: usize, random: &mut impl RngExt) {
         match step {
             Step::BackUp => {
                 self.shell.run("flynn backup run");
