@@ -8,7 +8,7 @@ use flynn_test_support::checkout;
 
 /// Prints the stable channel's version as the reference implementation finds it.
 const REFERENCE_CLIENT: &str = r#"
-import pathlib, shutil, tempfile
+import pathlib, tempfile
 from tuf.api.exceptions import DownloadHTTPError
 from tuf.ngclient import FetcherInterface, Updater
 class Files(FetcherInterface):
@@ -17,8 +17,8 @@ class Files(FetcherInterface):
             raise DownloadHTTPError(url, 404)
         return [pathlib.Path(url).read_bytes()]
 with tempfile.TemporaryDirectory() as work:
-    shutil.copy("keys/1.root.json", f"{work}/root.json")
-    updater = Updater(work, "repository/", work, "repository/targets/", Files())
+    root = pathlib.Path("keys/1.root.json").read_bytes()
+    updater = Updater(work, "repository/", work, "repository/targets/", Files(), bootstrap=root)
     print(open(updater.download_target(updater.get_targetinfo("channel-stable"))).read(), end="")
 "#;
 

@@ -102,6 +102,8 @@ class Google:
         if not holds:
             start("403 Forbidden", [("Content-Type", "application/xml")])
             return [b"<Error><Code>AccessDenied</Code></Error>"]
+        # Clients may encode the hyphens in a bucket's name. Google decodes the name, and moto does not.
+        environ["RAW_URI"] = environ["REQUEST_URI"] = environ["REQUEST_URI"].replace("%2D", "-")
         # moto requires this header, although it does not verify it.
         environ["HTTP_AUTHORIZATION"] = "AWS4-HMAC-SHA256 Credential=id/20260101/us-east-1/s3/aws4_request"
         for name in [name for name in environ if name.startswith("HTTP_X_GOOG_")]:
