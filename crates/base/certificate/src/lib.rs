@@ -12,7 +12,7 @@ use flynn_types::controller::TlsCert;
 use flynn_types::secret::Secret;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use rustls::RootCertStore;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -52,7 +52,7 @@ pub struct Authority {
 impl Authority {
     pub fn generate() -> Result<Self, CertificateError> {
         let failed = |err| CertificateError::Issue { hosts: DATABASE_AUTHORITY.to_owned(), err };
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let params = authority_params(DATABASE_AUTHORITY, DATABASE_VALIDITY_YEARS).map_err(failed)?;
         Ok(Self { certificate: params.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem().into() })
     }
@@ -95,7 +95,7 @@ pub fn is_signed_by(leaf: &CertificateDer<'_>, authorities: &str) -> bool {
 
 /// Elliptic curve keys (P-256): a handshake takes a tenth of the work that one of RSA takes.
 fn make(hosts: &[String]) -> Result<(String, String, String), rcgen::Error> {
-    let ca_key = KeyPair::generate()?;
+    let ca_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let ca = authority_params("Flynn Ephemeral CA", VALIDITY_YEARS)?;
     let (cert, key) = sign(&Issuer::from_params(&ca, &ca_key), hosts, VALIDITY_YEARS)?;
     Ok((ca.self_signed(&ca_key)?.pem(), cert, key))
@@ -103,7 +103,7 @@ fn make(hosts: &[String]) -> Result<(String, String, String), rcgen::Error> {
 
 /// Returns a server's certificate and its key.
 fn sign(issuer: &Issuer<'_, &KeyPair>, hosts: &[String], years: i32) -> Result<(String, String), rcgen::Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let mut leaf = params(hosts, hosts.first().map_or("", String::as_str), years)?;
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

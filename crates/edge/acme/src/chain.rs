@@ -96,12 +96,12 @@ pub(crate) fn check(chain: &str, key: &KeyPem, domain: &Domain, now: DateTime<Ut
 #[cfg(test)]
 mod tests {
     use chrono::TimeDelta;
-    use rcgen::{CertificateParams, KeyPair};
+    use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
     use super::*;
 
     fn self_signed(names: &[&str], not_after_year: i32) -> (String, KeyPem) {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let names = names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let mut params = CertificateParams::new(names).unwrap();
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);

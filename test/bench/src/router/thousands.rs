@@ -35,8 +35,9 @@ impl Site {
         // The load asks for `localhost`, the last of all.
         let names = (1..count).map(|number| format!("{number}.example.com")).chain(["localhost".to_owned()]);
         let routes = names.map(|name| {
-            let generated = rcgen::generate_simple_self_signed([name.clone()])?;
-            let certificate = json!({"cert": generated.cert.pem(), "key": generated.signing_key.serialize_pem()});
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+            let signed = rcgen::CertificateParams::new([name.clone()])?.self_signed(&key)?;
+            let certificate = json!({"cert": signed.pem(), "key": key.serialize_pem()});
             anyhow::Ok(json!({"domain": name, "service": "files", "certificate": certificate}))
         });
         let routes = routes.collect::<anyhow::Result<Vec<_>>>()?;

@@ -248,7 +248,7 @@ mod tests {
     use base64::prelude::BASE64_URL_SAFE_NO_PAD;
     use flynn_core::config::ConfigError;
     use jsonwebtoken::{EncodingKey, Header};
-    use rcgen::KeyPair;
+    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
     use serde_json::json;
 
     use super::*;
@@ -264,7 +264,7 @@ mod tests {
     fn only_a_token_of_the_issuer_for_this_login_is_accepted() {
         let settings = settings("").unwrap().unwrap();
         let provider = Provider { settings: &settings };
-        let [own, foreign] = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let [own, foreign] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
         let [x, y] = [1..33, 33..65].map(|part| BASE64_URL_SAFE_NO_PAD.encode(&own.public_key_raw()[part]));
         let keys = json!({ "keys": [{ "kty": "EC", "crv": "P-256", "x": x, "y": y }] });
         let is_accepted = |key: &KeyPair, name: &str, value: Value| {

@@ -11,7 +11,7 @@ use instant_acme::{
     AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, Order,
     OrderStatus, Problem, RetryPolicy,
 };
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tracing::debug;
 
 use super::account::account;
@@ -69,7 +69,7 @@ pub(crate) async fn place(
     };
     let placed = placed.map_err(context.failed("place an order"))?;
     let (url, _state) = placed.into_parts();
-    let key = KeyPem::new(KeyPair::generate()?.serialize_pem());
+    let key = KeyPem::new(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?.serialize_pem());
     let order = OpenOrder { directory: context.settings.directory.clone(), url, key, challenge: kind };
     managed.order = Some(order.clone());
     managed.updated_at = Utc::now();

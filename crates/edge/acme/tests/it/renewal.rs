@@ -8,7 +8,7 @@ use flynn_acme::store::Store as _;
 use flynn_acme::store::file_system::FileSystemStore;
 use flynn_acme::{CertificateRecord, ChallengeKind, Engine, IssuedCertificate, KeyPem};
 use flynn_telemetry::Metrics;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tokio::sync::watch;
 
 use crate::authority::Authority;
@@ -20,8 +20,9 @@ const DOMAIN: &str = "a.example.com";
 fn fresh(directory: &str) -> CertificateRecord {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate");
-    let key = KeyPair::generate().expect("a key");
+    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key"))
+        .expect("a certificate");
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params = CertificateParams::new(vec![DOMAIN.to_owned()]).expect("parameters");
     params.use_authority_key_identifier_extension = true;
     let certificate = params.signed_by(&key, &issuer).expect("a certificate");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use flynn_types::router::Route;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use crate::backend::Backend;
 use crate::rig::{Rig, members, resident_bytes, route};
@@ -24,7 +24,7 @@ async fn ten_thousand_certificates_fit_in_little_memory_and_a_change_among_them_
     let domain = |n: usize| if n.is_multiple_of(2) { format!("app{n}.org") } else { format!("*.app{n}.org") };
     let mut routes = Vec::new();
     for n in 0..COUNT {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
         let params = CertificateParams::new(vec![domain(n)]).expect("parameters");
         let certificate = params.signed_by(&key, &authority.issuer).expect("a certificate");
         let key = if is_bad(n) { "no key".to_owned() } else { key.serialize_pem() };
