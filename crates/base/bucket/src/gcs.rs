@@ -27,6 +27,8 @@ impl Gcs {
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_bucket_name(&self.bucket)
             .with_retry(retry)
+            // Bulk deletes go to Google's JSON API, which compatible services and proxies may lack.
+            .with_disable_bulk_delete(true)
             .with_http_connector(Connector)
             .with_client_options(options);
         if let Some(endpoint) = &self.endpoint {
