@@ -25,6 +25,7 @@
 mod api;
 mod cron;
 mod encryption;
+mod old_records;
 mod operations;
 mod purge;
 mod scale_out;

@@ -3,7 +3,7 @@
 use flynn_background::Task;
 use flynn_core::{ApiState, Mode};
 
-use crate::{cron, encryption, operations, purge, service_meta};
+use crate::{cron, encryption, old_records, operations, purge, service_meta};
 
 /// Returns the tasks of a controller in its mode.
 pub(crate) fn of_mode(api: &ApiState) -> Vec<Task> {
@@ -25,7 +25,7 @@ pub(crate) fn of_mode(api: &ApiState) -> Vec<Task> {
 }
 
 fn needing_only_the_database(api: &ApiState) -> Vec<Task> {
-    let mut tasks = vec![purge::task(api), operations::task(api)];
+    let mut tasks = vec![purge::task(api), old_records::task(api), operations::task(api)];
     tasks.extend(flynn_builds::tasks(api));
     tasks.extend(flynn_people::tasks(api));
     tasks.push(flynn_previews::task(api));

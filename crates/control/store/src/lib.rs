@@ -57,6 +57,7 @@ pub mod job;
 pub mod limit;
 pub mod managed_certificate;
 mod migrate;
+pub mod old_records;
 pub mod pending_change;
 mod pool;
 pub mod preview;

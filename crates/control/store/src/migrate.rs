@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row as _};
 const BASELINE: i64 = 49;
 
 /// Ours, in order. Ids up to 99 belong to the Go implementation and its forks.
-const MIGRATIONS: [(i64, &str); 34] = [
+const MIGRATIONS: [(i64, &str); 35] = [
     (1000, include_str!("../migrations/1000_managed_certificates.sql")),
     (1001, include_str!("../migrations/1001_events_in_commit_order.sql")),
     (1002, include_str!("../migrations/1002_limits.sql")),
@@ -41,6 +41,7 @@ const MIGRATIONS: [(i64, &str); 34] = [
     (1260, include_str!("../migrations/1260_autoscaling.sql")),
     (1270, include_str!("../migrations/1270_previews.sql")),
     (1280, include_str!("../migrations/1280_former_resource_names.sql")),
+    (1290, include_str!("../migrations/1290_indexes_for_removal.sql")),
 ];
 
 /// Why a database cannot be used.

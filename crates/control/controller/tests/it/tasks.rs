@@ -32,6 +32,7 @@ async fn the_status_has_the_last_result_of_each_task() {
         json!(["dashboard-route", "the cluster has no system app controller yet"]),
         json!(["deletions", null]),
         json!(["expiry", null]),
+        json!(["old-records", null]),
         json!(["operations", null]),
         json!(["previews", null]),
     ];

@@ -36,7 +36,8 @@ async fn an_empty_database_gets_the_go_schema_and_ours() {
             49,
             &[
                 1000, 1001, 1002, 1003, 1010, 1011, 1012, 1013, 1020, 1030, 1031, 1040, 1050, 1051, 1060, 1070, 1071,
-                1080, 1090, 1100, 1110, 1120, 1130, 1140, 1160, 1200, 1210, 1220, 1230, 1240, 1250, 1260, 1270, 1280
+                1080, 1090, 1100, 1110, 1120, 1130, 1140, 1160, 1200, 1210, 1220, 1230, 1240, 1250, 1260, 1270, 1280,
+                1290
             ][..]
         )
     );
@@ -69,7 +70,7 @@ async fn databases_of_the_go_implementation_and_its_fork_are_taken_over() {
         let mut two = database.connect().await;
         let (first, second) = tokio::join!(migrate(&mut one), migrate(&mut two));
         assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
-        assert_eq!(ids(&database).await.last(), Some(&1280));
+        assert_eq!(ids(&database).await.last(), Some(&1290));
         let controller = Controller::start_in(database, Mode::Standalone, |_| {}).await;
         let app: flynn_types::controller::App = controller.get("/apps/old").await.json();
         assert_eq!((app.meta["a"].as_str(), app.deploy_timeout), ("b", 30));
@@ -152,7 +153,7 @@ async fn processes_that_start_at_once_on_an_empty_database_wait_for_each_other()
         }
         let migrated = futures_util::future::join_all(connections.iter_mut().map(migrate)).await;
         assert!(migrated.iter().all(Result::is_ok), "{migrated:?}");
-        assert_eq!(ids(&database).await.len(), 83);
+        assert_eq!(ids(&database).await.len(), 84);
     }
     let database = Database::empty().await;
     let one = Controller::start_in(database.clone(), Mode::Standalone, |_| {}).await;

@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use chrono::TimeDelta;
 use flynn_types::controller::{Deployment, DeploymentStatus, Event, Job};
 use flynn_worker::{RetentionPolicy, prune};
+use http::Method;
 use sqlx::PgPool;
 
-use crate::cluster::{Cluster, Scheduler};
+use crate::cluster::{Cluster, Scheduler, wait_until};
 
 /// Jobs that crashed in a week, for an app that crashes again and again.
 const CRASHES: i64 = 100_000;
@@ -107,17 +109,52 @@ async fn running_jobs_and_recent_history_are_kept_until_the_app_is_deleted() {
     let mut other = cluster.database.connect().await;
     let lock = "SELECT pg_advisory_lock(hashtext('flynn'), hashtext('retention'))";
     sqlx::query(lock).execute(&mut other).await.expect("lock");
-    cluster.http.send(http::Method::DELETE, "/apps/shop").await.expect("ordered");
-    crate::cluster::wait_until("the app is gone", async || {
+    cluster.http.send(Method::DELETE, "/apps/shop").await.expect("ordered");
+    wait_until("the app is gone", async || {
         let apps = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM apps WHERE deleted_at IS NULL");
         (apps.fetch_one(&pool).await.expect("apps") == 0).then_some(())
     })
     .await;
     assert_eq!(prune(&pool, policy).await.expect("prune"), 0, "another worker is at it");
     drop(other);
-    crate::cluster::wait_until("all is forgotten", async || {
+    wait_until("all is forgotten", async || {
         prune(&pool, policy).await.expect("prune");
         (count(&pool, "job_cache").await + count(&pool, "deployments").await == 0).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_app_that_was_deployed_and_purged_leaves_no_record_in_the_end() {
+    let cluster = Cluster::start().await;
+    let scheduler = Scheduler::start(&cluster);
+    let _worker = cluster.worker().await;
+    let pool = PgPool::connect_with(cluster.database.options()).await.expect("connect");
+
+    let (app, _) = cluster.running("preview", "one-by-one", &[("web", 1)]).await;
+    let next = cluster.release(&app, &["web"]).await;
+    let deployment = cluster.deploy(&app, &next).await;
+    cluster.wait_until_finished(&deployment).await;
+    cluster.http.send(Method::DELETE, "/apps/preview").await.expect("deleted");
+    cluster.http.send(Method::DELETE, &format!("/deleted/{}", app.id)).await.expect("purged");
+    wait_until("its jobs are down", async || (scheduler.count("down") == 2).then_some(())).await;
+
+    let at_once = RetentionPolicy {
+        jobs_min_age: Duration::ZERO,
+        deployments_min_age: Duration::ZERO,
+        scaling_ttl: Duration::ZERO,
+        events_ttl: Duration::ZERO,
+        ..RetentionPolicy::default()
+    };
+    wait_until("its records are gone", async || {
+        prune(&pool, at_once).await.expect("prune");
+        let mut sql = pool.acquire().await.expect("connect");
+        flynn_store::old_records::remove_batch(&mut sql, TimeDelta::zero()).await.expect("remove");
+        (count(&pool, "apps").await == 0).then_some(())
+    })
+    .await;
+
+    for table in ["releases", "artifacts", "release_history", "formations", "http_routes"] {
+        assert_eq!(count(&pool, table).await, 0, "{table}");
+    }
 }
