@@ -46,6 +46,26 @@ impl Site {
     }
 }
 
+/// OpenSSL sends a key only for the first of its groups. For any other group, the router has to ask it for a second hello.
+#[test]
+fn openssl_connects_with_one_hello_whichever_group_it_prefers() {
+    let site = Site::start();
+    let address = format!("127.0.0.1:{}", site.router.https);
+    for (groups, agreed) in [
+        ("X25519:P-256:P-384", "X25519"),
+        ("P-256:X25519:P-384", "prime256v1"),
+        ("P-384:X25519", "secp384r1"),
+        ("P-384", "secp384r1"),
+    ] {
+        let arguments = ["s_client", "-connect", &address, "-servername", "localhost", "-groups", groups, "-msg"];
+        let output = site.run("openssl", &arguments);
+
+        let key = output.lines().find(|line| line.contains(" Temp Key: ")).unwrap_or_default();
+        assert!(key.contains(agreed), "{groups}: {key}");
+        assert_eq!(output.matches(", ClientHello").count(), 1, "{groups}");
+    }
+}
+
 #[test]
 fn curl_speaks_all_versions() {
     let site = Site::start();

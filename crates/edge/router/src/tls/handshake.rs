@@ -7,10 +7,12 @@ use std::sync::Arc;
 use flynn_acme::challenge::ALPN;
 use flynn_types::discoverd::CONTROLLER_SERVICE;
 use rustls::client::verify_server_name;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ParsedCertificate, ProducesTickets, ResolvesServerCert, WantsServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ConfigBuilder, ServerConfig};
+use rustls::{ConfigBuilder, NamedGroup, ServerConfig};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -30,17 +32,45 @@ const HELLO_VERSION_END: usize = 11;
 pub(crate) struct Acceptor {
     certificates: Arc<Certificates>,
     config: Arc<ServerConfig>,
+    /// rustls prefers P-384 to X25519 and P-256, whatever the client prefers. That exchange is several times slower, and costs a
+    /// round trip if the client has sent no key for it. So only the clients that prefer P-384 get a configuration with it.
+    config_with_p384: Arc<ServerConfig>,
 }
 
 impl Acceptor {
     /// `tickets` are those of the whole router: a client resumes its session on any port and worker.
     pub(crate) fn new(shared: Arc<Shared>, port_key: u16, tickets: Arc<dyn ProducesTickets>) -> Self {
         let certificates = Arc::new(Certificates { shared, port_key });
-        let mut config = builder().with_cert_resolver(Arc::clone(&certificates) as _);
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        config.ticketer = tickets;
-        Self { certificates, config: Arc::new(config) }
+        let config_with_p384 = site_config(default_provider(), &certificates, &tickets);
+
+        let mut without_p384 = default_provider();
+        without_p384.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+        let config = site_config(without_p384, &certificates, &tickets);
+        Self { certificates, config, config_with_p384 }
     }
+
+    /// Chooses by the first of the client's key exchange groups that the router knows.
+    fn config_for(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let known = &self.config_with_p384.crypto_provider().kx_groups;
+        let offered = hello.named_groups().unwrap_or_default();
+        let preferred = offered.iter().find(|name| known.iter().any(|group| group.name() == **name));
+
+        match preferred {
+            Some(NamedGroup::secp384r1) => Arc::clone(&self.config_with_p384),
+            _ => Arc::clone(&self.config),
+        }
+    }
+}
+
+fn site_config(
+    provider: CryptoProvider,
+    certificates: &Arc<Certificates>,
+    tickets: &Arc<dyn ProducesTickets>,
+) -> Arc<ServerConfig> {
+    let mut config = builder(provider).with_cert_resolver(Arc::clone(certificates) as _);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.ticketer = Arc::clone(tickets);
+    Arc::new(config)
 }
 
 /// Performs the handshake. Clients that ask for an unknown name or an old TLS version get a specific alert.
@@ -61,20 +91,20 @@ pub(crate) async fn handshake(
         let reason = "no certificate for the name that the client asks for";
         return refuse(&mut start.io, UNRECOGNIZED_NAME, reason).await;
     }
-    start.into_stream(Arc::clone(&acceptor.config)).await
+    let config = acceptor.config_for(&start.client_hello());
+    start.into_stream(config).await
 }
 
 /// Returns the configuration for a TLS-ALPN-01 challenge (RFC 8737 section 3), which closes after the handshake.
 fn challenge_config(certificate: Arc<CertifiedKey>) -> ServerConfig {
-    let mut config = builder().with_cert_resolver(Arc::new(SingleCertAndKey::from(certificate)));
+    let mut config = builder(default_provider()).with_cert_resolver(Arc::new(SingleCertAndKey::from(certificate)));
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.send_tls13_tickets = 0;
     config
 }
 
-fn builder() -> ConfigBuilder<ServerConfig, WantsServerCert> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    ServerConfig::builder_with_provider(provider)
+fn builder(provider: CryptoProvider) -> ConfigBuilder<ServerConfig, WantsServerCert> {
+    ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("the provider knows TLS 1.2 and 1.3")
         .with_no_client_auth()
