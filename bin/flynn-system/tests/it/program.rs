@@ -40,6 +40,28 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
     assert_eq!(program.wait(), 0);
 }
 
+/// The kernel would fill the memory that a component has given back, to make huge pages of it.
+#[test]
+fn the_allocator_neither_asks_for_huge_pages_nor_forbids_them_to_child_processes() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let routes = folder.path().join("routes.json");
+    std::fs::write(&routes, "{}").expect("the folder is ours");
+    let (http, https) = (flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
+    let arguments = ["--http-port", &http.to_string(), "--https-port", &https.to_string(), "--api-port", "0"];
+    let program = Program::start(&mut command(&routes, &arguments));
+    connect(http);
+
+    let mappings = std::fs::read_to_string(format!("/proc/{}/smaps", program.pid())).expect("it runs");
+    let mut flags = mappings.lines().filter(|line| line.starts_with("VmFlags:"));
+    assert_eq!(flags.find(|line| line.contains(" hg")), None);
+
+    let setting_of = |process: &str| {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+        status.lines().find(|line| line.starts_with("THP_enabled:")).map(str::to_owned)
+    };
+    assert_eq!(setting_of(&program.pid().to_string()), setting_of("self"));
+}
+
 /// Mocks discoverd: records each request with its body and responds with `{}`. On deregistration, it also records
 /// whether the router still listens.
 fn note_requests(stream: &TcpStream, http: u16, notes: &Mutex<Vec<String>>) -> std::io::Result<()> {
