@@ -6,6 +6,9 @@
 //! Each file in `old_records/` removes a batch of one kind, with the rows that mean nothing without it, and names what still
 //! needs such a record. A new foreign key to one of these tables needs a line there, and a test checks that.
 //!
+//! The record of an app is never removed. Developers can choose the id of a new app, which would inherit the network links, the
+//! entries in the audit log and the restores of the earlier app with that id.
+//!
 //! **Invariant:** no data, no file and nothing that can be undeleted depends on a removed record.
 
 use chrono::{DateTime, TimeDelta, Utc};
@@ -13,7 +16,7 @@ use sqlx::PgConnection;
 
 use crate::error::Result;
 
-/// Keeps each statement below a second, although an app takes the rows of a dozen tables with it.
+/// Keeps each statement short, although a release takes the rows of four other tables with it.
 const BATCH_SIZE: i64 = 200;
 
 /// The kinds of which no backup has a copy that is restored by their id. A kind comes before those that it refers to.
@@ -26,12 +29,8 @@ const PLAIN_KINDS: [&str; 6] = [
     include_str!("old_records/certificates.sql"),
 ];
 
-/// A restore finds the copies of these kinds, and the people who may use them, through their records.
-const BACKED_UP_KINDS: [&str; 3] = [
-    include_str!("old_records/volumes.sql"),
-    include_str!("old_records/resources.sql"),
-    include_str!("old_records/apps.sql"),
-];
+/// A restore finds the copies of these kinds through their records.
+const BACKED_UP_KINDS: [&str; 2] = [include_str!("old_records/volumes.sql"), include_str!("old_records/resources.sql")];
 
 /// Removes some of the records that were marked at least `min_age` ago, and returns their number. Call it until it returns 0.
 ///

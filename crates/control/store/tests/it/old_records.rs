@@ -6,13 +6,13 @@ use flynn_store::old_records::remove_batch;
 use flynn_test_controller::Controller;
 use flynn_test_postgres::Database;
 use flynn_test_support::{timeout, wait};
+use serde_json::json;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 
 const MIN_AGE: TimeDelta = TimeDelta::days(90);
 
 /// Each table with the statement that removes its records.
-const TABLES: [(&str, &str); 9] = [
-    ("apps", include_str!("../../src/old_records/apps.sql")),
+const TABLES: [(&str, &str); 8] = [
     ("artifacts", include_str!("../../src/old_records/artifacts.sql")),
     ("certificates", include_str!("../../src/old_records/certificates.sql")),
     ("http_routes", include_str!("../../src/old_records/http_routes.sql")),
@@ -23,22 +23,21 @@ const TABLES: [(&str, &str); 9] = [
     ("volumes", include_str!("../../src/old_records/volumes.sql")),
 ];
 
-const RELEASE: &str = "apps artifacts releases";
+/// A release keeps its artifact.
+const RELEASE: &str = "artifacts releases";
 
 /// Each case changes the records of `old_records.sql`, and names the tables that must then keep their record of `gone`.
-const CASES: [(&str, &str); 25] = [
-    ("UPDATE apps SET deleted_at = now() - interval '89 days' WHERE app_id = id(1)", "apps"),
+const CASES: &[(&str, &str)] = &[
     ("UPDATE releases SET deleted_at = now() - interval '89 days' WHERE release_id = id(1)", RELEASE),
     ("UPDATE resources SET deleted_at = now() - interval '89 days'", "resources"),
-    ("UPDATE volumes SET updated_at = now() - interval '89 days'", "apps volumes"),
+    ("UPDATE volumes SET updated_at = now() - interval '89 days'", "volumes"),
     // The cluster was switched off for a year, before it could purge these.
     (
         "INSERT INTO deleted_objects VALUES (id(1), 'app', id(1), false, true, long_ago(), now(), '{}')",
-        "apps artifacts releases resources",
+        "artifacts releases resources",
     ),
-    ("INSERT INTO deleted_objects VALUES (id(3), 'db', id(1), false, true, long_ago(), now(), '{}')", "apps"),
     ("UPDATE release_artifacts SET deleted_at = NULL", RELEASE),
-    ("UPDATE volumes SET state = 'created'", "apps volumes"),
+    ("UPDATE volumes SET state = 'created'", "volumes"),
     // Another app uses what `gone` has left.
     ("UPDATE apps SET release_id = id(1) WHERE app_id = id(2)", RELEASE),
     ("INSERT INTO formations (app_id, release_id) VALUES (id(2), id(1))", RELEASE),
@@ -47,21 +46,18 @@ const CASES: [(&str, &str); 25] = [
     ("UPDATE managed_certificates SET route_id = id(1) WHERE id = id(2)", "certificates http_routes"),
     ("INSERT INTO app_resources (app_id, resource_id, deleted_at) VALUES (id(2), id(1), long_ago())", "resources"),
     // The history of an app needs its last entry, and the last one that has served.
+    ("CALL history(id(2), true); CALL history(id(1), false)", RELEASE),
+    ("CALL history(id(1), true); CALL history(id(2), false)", RELEASE),
+    ("CALL history(id(1), true); CALL history(id(2), true)", ""),
+    // Jobs and deployments are kept by rules of their own.
     (
-        "INSERT INTO release_history VALUES (id(2), 1, id(2), '', NULL, true), (id(2), 2, id(1), '', NULL, false)",
-        RELEASE,
+        "INSERT INTO job_cache (job_id, cluster_id, app_id, release_id, state) VALUES (id(1), '', id(1), id(1), 'up');
+         INSERT INTO job_volumes VALUES (id(1), id(1))",
+        "artifacts releases volumes",
     ),
-    (
-        "INSERT INTO release_history VALUES (id(2), 1, id(1), '', NULL, true), (id(2), 2, id(2), '', NULL, false)",
-        RELEASE,
-    ),
-    ("INSERT INTO release_history VALUES (id(2), 1, id(1), '', NULL, true), (id(2), 2, id(2), '', NULL, true)", ""),
-    ("INSERT INTO job_cache (cluster_id, app_id, release_id, state) VALUES ('', id(1), id(1), 'up')", RELEASE),
-    (
-        "INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, type) VALUES (id(2), id(1), id(2), 'one-by-one', 'code')",
-        RELEASE,
-    ),
-    ("INSERT INTO events (app_id, object_type, object_id) VALUES (id(1), 'app', '')", "apps"),
+    ("CALL deploy(id(1), id(2))", RELEASE),
+    ("CALL deploy(id(2), id(1))", RELEASE),
+    // This change gives the certificate the highest revision.
     (
         "UPDATE managed_certificates SET updated_at = now() WHERE id = id(1)",
         "certificates http_routes managed_certificates",
@@ -70,16 +66,10 @@ const CASES: [(&str, &str); 25] = [
     ("INSERT INTO resource_credentials VALUES (id(1), '')", "resources"),
     (
         "INSERT INTO backup_copies (backup_id, item, kind, description, created_at) VALUES ('', id(1), '', '', long_ago())",
-        "apps resources volumes",
+        "resources volumes",
     ),
-    (
-        "INSERT INTO stored_backups (id, state, without_volumes, created_at) VALUES ('', 'good', false, long_ago() - interval '1 day')",
-        "apps resources volumes",
-    ),
-    (
-        "INSERT INTO stored_backups (id, state, without_volumes, created_at) VALUES ('', 'good', false, long_ago() + interval '1 day')",
-        "",
-    ),
+    ("CALL back_up(long_ago() - interval '1 day')", "resources volumes"),
+    ("CALL back_up(long_ago() + interval '1 day')", ""),
 ];
 
 async fn database_with_a_purged_app() -> Database {
@@ -102,7 +92,7 @@ async fn tables_with_a_record(sql: &mut PgConnection) -> String {
 }
 
 #[tokio::test]
-async fn a_controller_forgets_what_was_purged_a_year_ago() {
+async fn a_controller_forgets_all_but_the_id_of_an_app_that_was_purged_a_year_ago() {
     let database = database_with_a_purged_app().await;
     let mut sql = database.connect().await;
     assert_eq!(tables_with_a_record(&mut sql).await, TABLES.map(|(table, _)| table).join(" "));
@@ -116,6 +106,10 @@ async fn a_controller_forgets_what_was_purged_a_year_ago() {
     .await;
     controller.get("/apps/live").await.says(200, "live");
     controller.get("/routes").await.says(200, "live.org");
+
+    // A new app with this id would inherit the links and the restores of the purged one.
+    let namesake = json!({ "id": "00000000-0000-0000-0000-000000000001", "name": "other" });
+    controller.post("/apps", &namesake).await.says(409, "exists or existed");
 }
 
 #[tokio::test]
@@ -123,7 +117,7 @@ async fn a_record_stays_while_something_needs_it() {
     let database = database_with_a_purged_app().await;
     let mut sql = database.connect().await;
 
-    for (change, expected) in CASES {
+    for &(change, expected) in CASES {
         let mut transaction = sql.begin().await.unwrap();
         sqlx::raw_sql(change).execute(&mut *transaction).await.expect(change);
 

@@ -8,8 +8,8 @@ INSERT INTO releases (release_id, app_id, deleted_at) VALUES (id(1), id(1), long
 INSERT INTO artifacts (artifact_id, type, uri, manifest, deleted_at) VALUES (id(1), 'flynn', 'gone', '{}', long_ago());
 INSERT INTO release_artifacts (release_id, artifact_id, index, deleted_at) VALUES (id(1), id(1), 0, long_ago());
 INSERT INTO release_history (app_id, number, release_id, description, has_served) VALUES (id(1), 1, id(1), '', true);
-INSERT INTO formations (app_id, release_id, deleted_at) VALUES (id(1), id(1), long_ago()), (id(1), id(2), long_ago());
-INSERT INTO scale_requests (app_id, release_id, state) VALUES (id(1), id(1), 'pending'), (id(1), id(2), 'pending');
+INSERT INTO formations (app_id, release_id, deleted_at) VALUES (id(1), id(1), long_ago());
+INSERT INTO scale_requests (app_id, release_id, state) VALUES (id(1), id(1), 'pending');
 
 INSERT INTO http_routes (id, parent_ref, service, domain) VALUES (id(1), '', 'web', 'gone.org'), (id(2), '', 'web', 'live.org');
 UPDATE http_routes SET deleted_at = long_ago() WHERE id = id(1);
@@ -24,14 +24,14 @@ INSERT INTO volumes (volume_id, host_id, type, state, app_id, updated_at) VALUES
 INSERT INTO providers (provider_id, name, url) VALUES (id(2), 'db', 'http://db');
 INSERT INTO resources (resource_id, provider_id, external_id, deleted_at) VALUES (id(1), id(2), 'gone', long_ago());
 
-INSERT INTO volume_mounts VALUES (id(1), 'web', '/data', 0);
-INSERT INTO former_app_names VALUES (id(1), 'earlier');
-INSERT INTO builds (app_id, source, state, author, ended_at) VALUES (id(1), '{}', 'failed', '', long_ago());
-INSERT INTO operations (operation_id, app_id, kind, description, author, steps, data, ended_at)
-  VALUES (id(1), id(1), '', '', '', '[]', '{}', long_ago());
-INSERT INTO users (email, name, invited_by) VALUES ('developer@example.com', '', '');
-INSERT INTO grants (email, role, app_id) VALUES ('developer@example.com', 'developer', id(1));
-INSERT INTO host_keys (app_id, host, algorithm, public) VALUES (id(1), '', '', '');
-INSERT INTO repositories (app_id, settings, is_from_admin, deploy_key, private_key, signing_key) VALUES (id(1), '{}', false, '', '', '');
-INSERT INTO projects (id, name, team) VALUES (id(2), 'project', 'default');
-INSERT INTO project_apps (id, project_id, service) VALUES (id(1), id(2), 'gone');
+-- These add to the app `live` and to the cluster.
+CREATE PROCEDURE history(release uuid, served boolean) LANGUAGE sql AS $$
+  INSERT INTO release_history (app_id, number, release_id, description, has_served)
+  SELECT id(2), count(*) + 1, release, '', served FROM release_history WHERE app_id = id(2)
+$$;
+CREATE PROCEDURE deploy(earlier uuid, later uuid) LANGUAGE sql AS $$
+  INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, type) VALUES (id(2), earlier, later, 'one-by-one', 'code')
+$$;
+CREATE PROCEDURE back_up(made_at timestamptz) LANGUAGE sql AS $$
+  INSERT INTO stored_backups (id, state, without_volumes, created_at) VALUES ('', 'good', false, made_at)
+$$;

@@ -125,7 +125,7 @@ async fn running_jobs_and_recent_history_are_kept_until_the_app_is_deleted() {
 }
 
 #[tokio::test]
-async fn an_app_that_was_deployed_and_purged_leaves_no_record_in_the_end() {
+async fn an_app_that_was_deployed_and_purged_leaves_only_its_own_record_in_the_end() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
@@ -150,11 +150,11 @@ async fn an_app_that_was_deployed_and_purged_leaves_no_record_in_the_end() {
         prune(&pool, at_once).await.expect("prune");
         let mut sql = pool.acquire().await.expect("connect");
         flynn_store::old_records::remove_batch(&mut sql, TimeDelta::zero()).await.expect("remove");
-        (count(&pool, "apps").await == 0).then_some(())
+        (count(&pool, "artifacts").await == 0).then_some(())
     })
     .await;
 
-    for table in ["releases", "artifacts", "release_history", "formations", "http_routes"] {
+    for table in ["releases", "release_history", "formations", "http_routes"] {
         assert_eq!(count(&pool, table).await, 0, "{table}");
     }
 }
