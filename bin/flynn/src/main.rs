@@ -94,8 +94,13 @@ fn run(words: &[String]) -> Result<(), Failure> {
     if arguments.has("--version") {
         return output::print_line(commands::own_version());
     }
-    let Line { command, words, app } =
-        Line::read(arguments.value("<command>").unwrap_or_default(), &arguments.values("<args>"))?;
+
+    let (typed, rest) = (arguments.value("<command>").unwrap_or_default(), arguments.values("<args>"));
+    let Line { command, words, app } = Line::read(typed, &rest).map_err(|unknown| {
+        let ours = spellings::counterpart_of_line(typed, &rest, arguments.value("-a"), arguments.value("-c"));
+        ours.map_or(unknown, |ours| commands::spelled_differently(typed, &ours))
+    })?;
+
     let usage = Usage::of(command.name, command.help);
     let name = format!("flynn {}", command.name);
     let Some(read) = read(&usage, &name, command.help, &words, command.order)? else {

@@ -41,9 +41,11 @@ const ALIASES: &[(&str, &str)] = &[
 
 /// Commands that work differently here, or that delete data. An entry covers the commands below it, and the first match counts.
 const COUNTERPARTS: &[(&str, &str)] = &[
-    ("addons:destroy", "flynn resource remove postgres"),
+    ("addons:destroy", "flynn resource remove PROVIDER"),
     ("apps:destroy", "flynn delete"),
     ("buildpacks", "flynn env set BUILDPACK_URL=URL"),
+    ("certs:add", "flynn route update DOMAIN -c CERTIFICATE -k KEY"),
+    ("certs:update", "flynn route update DOMAIN -c CERTIFICATE -k KEY"),
     ("certs", "flynn route update DOMAIN --auto-tls"),
     ("console", "flynn run sh"),
     ("destroy", "flynn delete"),
@@ -52,16 +54,18 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("pg:backups:download", "flynn pg dump -f FILE"),
     ("pg:backups:restore", "flynn pg restore -f FILE"),
     ("pg:backups", "flynn backup"),
-    ("pg:copy", "flynn -a TARGET resource clone SOURCE/postgres"),
+    ("pg:copy", "flynn resource clone SOURCE/postgres"),
     ("pg:pull", "flynn pg dump -f FILE"),
     ("pg:push", "flynn pg restore -f FILE"),
-    ("pg:reset", "flynn resource remove postgres && flynn resource add postgres"),
+    // Removing the database first would fail for an app that needs one to start.
+    ("pg:reset", "flynn resource add postgres --as NEW_NAME && flynn resource promote NEW_NAME"),
     ("ps:copy", "flynn cp web.1:FILE ."),
     ("ps:exec", "flynn exec web.1"),
     ("ps:forward", "flynn port-forward web.1 PORT"),
     ("ps:resize", "flynn limit set web memory=2GB"),
     ("ps:type", "flynn limit set web memory=2GB"),
     ("push", "git push flynn main"),
+    ("redis:cli", "flynn redis redis-cli"),
     ("ssh", "flynn exec web.1"),
     ("status", "flynn ps"),
 ];
@@ -182,6 +186,46 @@ fn expand(name: &str) -> Vec<&str> {
 pub(crate) fn counterpart(name: &str) -> Option<&'static str> {
     let covers = |theirs: &str| name.strip_prefix(theirs).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'));
     COUNTERPARTS.iter().find(|(theirs, _)| covers(theirs)).map(|(_, ours)| *ours)
+}
+
+/// Like [`counterpart`], for the app and the cluster that the line names. Otherwise a person who copies the command could delete
+/// the data of the current folder's app instead.
+pub(crate) fn counterpart_of_line(
+    name: &str,
+    rest: &[&str],
+    app: Option<&str>,
+    cluster: Option<&str>,
+) -> Option<String> {
+    let mut options = String::new();
+    if let Some(cluster) = cluster {
+        options += &format!("-c {cluster} ");
+    }
+    if let Some(app) = app_after_command(name, rest).or(app) {
+        options += &format!("-a {app} ");
+    }
+
+    let commands = counterpart(name)?.split(" && ").map(|command| match command.strip_prefix("flynn ") {
+        Some(words) => format!("flynn {options}{words}"),
+        None => command.to_owned(),
+    });
+    Some(commands.collect::<Vec<_>>().join(" && "))
+}
+
+/// Our `-a` also takes the name of a git remote, for which Heroku has `-r`.
+fn app_after_command<'a>(name: &str, rest: &[&'a str]) -> Option<&'a str> {
+    let mut arguments = Vec::new();
+    let mut words = rest.iter().copied().take_while(|word| *word != "--");
+    while let Some(word) = words.next() {
+        match word.split_once('=') {
+            Some(("--app" | "--remote", app)) => return Some(app),
+            None if matches!(word, "-a" | "--app" | "-r" | "--remote") => return words.next(),
+            None if !word.starts_with('-') => arguments.push(word),
+            _ => {}
+        }
+    }
+
+    // These two also take the app as their argument, and as the value of `--confirm`.
+    arguments.pop().filter(|_| matches!(name, "apps:destroy" | "destroy"))
 }
 
 /// Rewrites `--app` at the start of a command line.

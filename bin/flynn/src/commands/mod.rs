@@ -173,7 +173,7 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
         return Ok(command);
     }
     if let Some(ours) = crate::spellings::counterpart(name) {
-        return Err(Failure::new(format!("{name} is not a flynn command. See 'flynn help'\nHere that is `{ours}`.")));
+        return Err(spelled_differently(name, ours));
     }
     let unknown = Failure::new(format!("{name} is not a flynn command. See 'flynn help'"));
     let listed = ALL.iter().filter(|command| command.listed).map(|command| command.name);
@@ -181,6 +181,10 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
         Some(close) => unknown.hint(format!("did you mean `flynn {close}`?")),
         None => unknown,
     })
+}
+
+pub(crate) fn spelled_differently(name: &str, ours: &str) -> Failure {
+    Failure::new(format!("{name} is not a flynn command. See 'flynn help'\nHere that is `{ours}`."))
 }
 
 #[cfg(test)]

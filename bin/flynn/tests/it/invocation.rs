@@ -133,3 +133,26 @@ async fn commands_report_a_missing_release() {
     rig.flynn(&["-a", "x", "env", "set", "A=1"]).await.assert_eq(0, "", "Created release UUID.\n");
     rig.flynn(&["-a", "x", "run", "c"]).await.assert_eq(1, "", "App release has no image, push a release first\n");
 }
+
+#[tokio::test]
+async fn a_user_who_copies_the_counterpart_of_a_heroku_command_changes_the_app_that_they_named() {
+    let (home, _listener) = untouched().await;
+    for (typed, ours) in [
+        (
+            "pg:reset -a shop",
+            "flynn -a shop resource add postgres --as NEW_NAME && flynn -a shop resource promote NEW_NAME",
+        ),
+        ("-a shop addons:destroy heroku-redis", "flynn -a shop resource remove PROVIDER"),
+        ("-c staging pg:push local DATABASE_URL --app=shop", "flynn -c staging -a shop pg restore -f FILE"),
+        ("apps:destroy shop", "flynn -a shop delete"),
+        ("apps:destroy --confirm shop shop", "flynn -a shop delete"),
+        ("apps:destroy -r staging", "flynn -a staging delete"),
+        ("-a shop ps:exec -- ls -a /tmp", "flynn -a shop exec web.1"),
+        ("apps:destroy", "flynn delete"),
+        ("push -a shop", "git push flynn main"),
+    ] {
+        let output = home.flynn(&typed.split(' ').collect::<Vec<_>>()).await;
+
+        assert!(output.stderr.ends_with(&format!("Here that is `{ours}`.\n")), "{output:?}");
+    }
+}
