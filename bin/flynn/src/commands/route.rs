@@ -218,6 +218,7 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
     let created = controller
         .create_route_with_policy(app, &request_body(&route, &[("drain_backends", drains)])?, Some(&policy))
         .await?;
+    certificate::warn_if_unusable(&route.tls_cert, &created.domain);
     open_paths::warn(&controller, app, &created).await;
     output::print_line(&format!("http/{}", created.id))
 }
@@ -327,6 +328,7 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
         more.push(("managed_certificate_domain", json!("")));
     }
     let changed = controller.update_route(app, kind, &id, &request_body(&route, &more)?).await?;
+    certificate::warn_if_unusable(&route.tls_cert, &changed.domain);
     if !route.tls_cert.is_empty() && !changed.managed_certificate_domain.is_empty() {
         output::message("The route still serves its automatic certificate. To serve yours, add --no-auto-tls.");
     }

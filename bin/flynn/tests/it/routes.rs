@@ -122,6 +122,32 @@ async fn certificates_are_brought_in_pairs() {
 }
 
 #[tokio::test]
+async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    let route = async |line: &str| {
+        let words: Vec<_> = ["-a", "shop", "route"].into_iter().chain(line.split(' ')).collect();
+        rig.flynn(&words).await
+    };
+
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let mut params = rcgen::CertificateParams::new(["tls.org".to_owned()]).unwrap();
+    file(&rig.home.work, "key.pem", &key.serialize_pem());
+    file(&rig.home.work, "valid.pem", &params.self_signed(&key).unwrap().pem());
+    params.not_after = rcgen::date_time_ymd(2020, 2, 3);
+    file(&rig.home.work, "old.pem", &params.self_signed(&key).unwrap().pem());
+    file(&rig.home.work, "locked.pem", &key.serialize_pem().replace("PRIVATE", "ENCRYPTED PRIVATE"));
+
+    route("add http -c valid.pem -k key.pem TLS.org").await.assert_eq(0, "http/UUID\n", "");
+    let other_name = "Warning: the certificate is not valid for www.tls.org, so browsers refuse it.\n";
+    route("add http -c valid.pem -k key.pem www.tls.org").await.assert_eq(0, "http/UUID\n", other_name);
+    let expired = "Warning: the certificate expired on 2020-02-03, so browsers refuse it.\n";
+    route("update tls.org -c old.pem -k key.pem").await.assert_eq(0, "updated http/UUID\n", expired);
+    let locked = route("update tls.org -c valid.pem -k locked.pem").await;
+    assert!(locked.status == 1 && locked.stderr.contains("has a passphrase"), "{locked:?}");
+}
+
+#[tokio::test]
 async fn routes_on_additional_ports() {
     let rig = Rig::start_with(|config| config.ports.http = vec![8080]).await;
     rig.app("shop").await;

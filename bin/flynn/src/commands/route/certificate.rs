@@ -1,10 +1,14 @@
-//! Reads the certificate and key that the user supplies.
+//! Reads and checks the certificate and key that the user supplies.
 
 use std::io;
 
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
+
 use crate::failure::Failure;
-use crate::text_file;
 use crate::usage::Arguments;
+use crate::{output, text_file};
 
 /// Returns certificate and key in PEM, or `None` if the command line names neither.
 pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Failure> {
@@ -41,7 +45,28 @@ pub(in crate::commands) fn read_files(
         }
         Ok(blocks)
     };
-    Ok(Some((part(certificate, "CERTIFICATE", "TLS cert")?, part(key, "PRIVATE KEY", "TLS key")?)))
+    let (certificate, key) = (part(certificate, "CERTIFICATE", "TLS cert")?, part(key, "PRIVATE KEY", "TLS key")?);
+
+    // These are the marks of PKCS #8 and of OpenSSL's earlier format.
+    if key.contains("BEGIN ENCRYPTED PRIVATE KEY") || key.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(Failure::new("the TLS key has a passphrase: `openssl pkey -in FILE -out plain.pem` removes it"));
+    }
+    Ok(Some((certificate, key)))
+}
+
+/// Warns of a certificate that browsers refuse. It is still used, because a proxy in front of the cluster may accept it.
+pub(super) fn warn_if_unusable(cert: &str, domain: &str) {
+    let Ok(leaf) = CertificateDer::from_pem_slice(cert.as_bytes()) else { return };
+    let Ok((_, parsed)) = X509Certificate::from_der(&leaf) else { return };
+
+    let end = parsed.validity().not_after;
+    if end < ASN1Time::now() {
+        let day = end.to_datetime().date();
+        output::message(&format!("Warning: the certificate expired on {day}, so browsers refuse it."));
+    }
+    if !flynn_certificate::is_valid_for(cert, domain) {
+        output::message(&format!("Warning: the certificate is not valid for {domain}, so browsers refuse it."));
+    }
 }
 
 /// Returns all PEM blocks whose label ends in `kind`, so that `PRIVATE KEY` also matches `EC PRIVATE KEY`.
