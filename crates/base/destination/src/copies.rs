@@ -3,6 +3,7 @@
 //! A copy is an archive with two members: [`CONTENTS`], which describes the one item, and the item's data. The archive of a
 //! stored backup has only the platform, and lists the other items in [`ITEMS`].
 
+use std::cmp::Ordering;
 use std::io;
 use std::time::Duration;
 
@@ -106,16 +107,22 @@ where
             contents.databases.extend(copy.contents.databases);
             contents.volumes.extend(copy.contents.volumes);
             contents.left_out.extend(copy.contents.left_out.iter().map(|text| format!("{text} ({description})")));
-            if id.as_ref().is_some_and(|id| *id != chosen.backup) {
-                let note = format!("its own copy of {description}, so the copy of {} is used", chosen.backup);
-                contents.left_out.push(note);
-            }
+            contents.left_out.extend(id.as_ref().and_then(|id| note_of_other_copy(id, &chosen.backup, &description)));
             if !chosen.is_usable {
                 contents.left_out.push(format!("a good copy of {description}, so an unproven copy is used"));
             }
         }
         writer.add_json(CONTENTS, &contents).await
     })
+}
+
+/// Says why the backup `id` comes with the copy of another backup. Ids sort by their time.
+fn note_of_other_copy(id: &str, other: &str, description: &str) -> Option<String> {
+    match other.cmp(id) {
+        Ordering::Less => Some(format!("its own copy of {description}, so the copy of {other} is used")),
+        Ordering::Equal => None,
+        Ordering::Greater => Some(format!("its own copy of {description}, because the copy of {other} is newer")),
+    }
 }
 
 /// The first byte of a large volume comes only after all its files were fetched.
@@ -162,6 +169,15 @@ mod tests {
         assert_eq!(chosen("1 3? 2", None).unwrap(), "2");
         assert_eq!(chosen("1? 2?", None).unwrap(), "2");
         assert_eq!(chosen("", None), None);
+    }
+
+    #[test]
+    fn a_download_tells_a_newer_copy_from_a_replacement_for_a_missing_one() {
+        let note = |other| note_of_other_copy("2", other, "the database");
+
+        assert_eq!(note("1").unwrap(), "its own copy of the database, so the copy of 1 is used");
+        assert_eq!(note("2"), None);
+        assert_eq!(note("3").unwrap(), "its own copy of the database, because the copy of 3 is newer");
     }
 
     #[test]
