@@ -27,7 +27,8 @@ impl Times {
         let Schedule { expression, time_zone, .. } = schedule;
         let cron = parser().parse(&with_weekday_steps_to_sunday(expression)).map_err(|err| {
             let general = format!("{expression:?} is not a schedule of five fields, such as '0 3 * * *': {err}");
-            invalid("", describe_invalid_field(expression).unwrap_or(general))
+            let specific = describe_foreign_syntax(expression).or_else(|| describe_invalid_field(expression));
+            invalid("", specific.unwrap_or(general))
         })?;
 
         let zone = if time_zone.is_empty() { Ok(TimeZone::UTC) } else { TimeZone::get(time_zone) };
@@ -69,17 +70,44 @@ fn with_weekday_steps_to_sunday(expression: &str) -> String {
     format!("{other_fields} {}", entries.collect::<Vec<_>>().join(","))
 }
 
+/// Recognises what other schedulers accept, and says how to write it here.
+fn describe_foreign_syntax(expression: &str) -> Option<String> {
+    let first = expression.split_whitespace().next()?;
+    if first == "@every" {
+        return Some("a schedule cannot use @every: write a step instead, such as '*/5 * * * *'".to_owned());
+    }
+    let zone = first.strip_prefix("CRON_TZ=").or_else(|| first.strip_prefix("TZ="))?;
+    Some(format!("an expression cannot name a time zone: set it separately, as with --time-zone {zone}"))
+}
+
 /// The parser's errors name no field, so this parses each of the five fields alone.
 fn describe_invalid_field(expression: &str) -> Option<String> {
     let values: [&str; 5] = expression.split_whitespace().collect::<Vec<_>>().try_into().ok()?;
     for (position, (name, allowed)) in FIELDS.into_iter().enumerate() {
-        let mut alone = ["*"; 5];
-        alone[position] = values[position];
-        if parser().parse(&alone.join(" ")).is_err() {
-            return Some(format!("the {name} {} in {expression:?} is invalid: use {allowed}", values[position]));
+        let value = values[position];
+        if is_valid_field(position, value) {
+            continue;
         }
+
+        let is_backwards = |entry: &str| {
+            let range = entry.split_once('/').map_or(entry, |(range, _step)| range);
+            let Some((first, last)) = range.split_once('-') else { return false };
+            !is_valid_field(position, range) && is_valid_field(position, &format!("{last}-{first}"))
+        };
+        let remedy = if value.split(',').any(is_backwards) {
+            "a range cannot wrap around, so write two ranges with a comma between them".to_owned()
+        } else {
+            format!("use {allowed}")
+        };
+        return Some(format!("the {name} {value} in {expression:?} is invalid: {remedy}"));
     }
     None
+}
+
+fn is_valid_field(position: usize, value: &str) -> bool {
+    let mut alone = ["*"; 5];
+    alone[position] = value;
+    parser().parse(&alone.join(" ")).is_ok()
 }
 
 #[cfg(test)]
@@ -125,6 +153,12 @@ mod tests {
             ("60 3 * * *", "the minute 60 "),
             ("0 3 * * MONTAG", "the day of the week MONTAG "),
             ("0 0 3 * * *", "five fields"),
+            ("0 22-2 * * *", "cannot wrap around"),
+            ("0 0 * * WED,FRI-MON", "cannot wrap around"),
+            ("0 22-6/2 * * *", "cannot wrap around"),
+            ("0 22-24 * * *", "use 0 to 23"),
+            ("CRON_TZ=Asia/Tokyo 0 3 * * *", "--time-zone Asia/Tokyo"),
+            ("@every 5m", "'*/5 * * * *'"),
         ] {
             let schedule = Schedule { expression: expression.into(), ..Schedule::default() };
             let message = Times::of(&schedule).err().unwrap().message();
