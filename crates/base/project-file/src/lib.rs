@@ -26,6 +26,7 @@ mod reader;
 mod templates;
 pub mod units;
 mod yaml;
+mod yaml_spaces;
 
 pub use check::MIN_SECRET_LEN;
 pub use compose::health_args;

@@ -7,6 +7,7 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::{Marker, TScalarStyle};
 
 use crate::reader::{Position, Reader, Result};
+use crate::yaml_spaces;
 
 const MAX_DEPTH: usize = 32;
 /// About the memory of a node without its text.
@@ -133,17 +134,14 @@ pub(crate) fn parse(reader: &mut Reader<'_>, file: &str, text: &str) -> Result<V
     let mut text = text.to_owned();
     loop {
         let refusal = match parse_strictly(reader, file, &text) {
-            Err(refusal) if refusal.text.ends_with("invalid indentation") => refusal,
-            result => return result,
+            Ok(documents) => return Ok(documents),
+            Err(refusal) => refusal,
         };
+        let Some(repaired) = yaml_spaces::add_missing(&text, &refusal) else { return Err(refusal) };
 
-        // Compose accepts a closing bracket right below its key, where YAML demands one more space.
-        let start = text.split_inclusive('\n').take(refusal.line.saturating_sub(1)).map(str::len).sum();
-        if !text[start..].trim_start_matches(' ').starts_with([']', '}']) {
-            return Err(refusal);
-        }
-        reader.spend(text.len(), &Position::start_of(file))?;
-        text.insert(start, ' ');
+        // Each round reads the whole text again, so this also limits their number.
+        reader.spend(repaired.len(), &Position::start_of(file)).map_err(|_| refusal)?;
+        text = repaired;
     }
 }
 

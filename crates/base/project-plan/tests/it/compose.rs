@@ -24,6 +24,26 @@ fn a_key_that_cannot_work_is_refused_with_its_line_and_column() {
 }
 
 #[test]
+fn a_file_with_fewer_spaces_than_yaml_demands_is_read_as_docker_reads_it() {
+    for (loose, strict) in [
+        ("command: [\n    \"a\",\n    b\n    ]", "command: [a, b]"),
+        ("command: [\n  ä,\n\"b\"\n]", "command: [ä, b]"),
+        ("environment: {\nA: b,\n  C: d\n}", "environment: {A: b, C: d}"),
+        ("command: \"echo \\\"a\\\"\n    b\nc\"", "command: echo \"a\" b c"),
+        ("command: 'echo ''a''\n  b'", "command: echo 'a' b"),
+        ("environment:\n      Ä:\tb", "environment: {Ä: b}"),
+        ("command: \"ä\"# a comment", "command: ä"),
+    ] {
+        assert_eq!(Project::web(loose).app("web"), Project::web(strict).app("web"), "{loose}");
+    }
+
+    Project::web("command: [a,\n    user: b").assert_refused("not valid YAML");
+    for later in ["user: b", "ports: [\"80:80\"]", "user: \"#b\""] {
+        Project::web(&format!("command: \"a\n    {later}")).assert_refused("4:14: this is not valid YAML");
+    }
+}
+
+#[test]
 fn a_key_without_effect_is_reported() {
     for line in [
         "logging: {driver: none}",
