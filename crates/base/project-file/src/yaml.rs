@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::{Chars, FromStr};
 
 use yaml_rust2::parser::{Event, Parser};
-use yaml_rust2::scanner::{Marker, TScalarStyle};
+use yaml_rust2::scanner::{Marker, ScanError, TScalarStyle};
 
 use crate::reader::{Position, Reader, Result};
 use crate::yaml_spaces;
@@ -131,34 +131,26 @@ impl Node {
 
 /// Returns each document of a file.
 pub(crate) fn parse(reader: &mut Reader<'_>, file: &str, text: &str) -> Result<Vec<Node>> {
-    let mut text = text.to_owned();
+    // YAML reads all three kinds of line ends as a line feed. With only that kind, the parser's positions are easy to find.
+    let mut text = text.replace("\r\n", "\n").replace('\r', "\n");
     loop {
-        let refusal = match parse_strictly(reader, file, &text) {
+        let mut loader = Loader {
+            reader,
+            parser: Parser::new_from_str(&text),
+            start: Position::start_of(file),
+            anchors: BTreeMap::new(),
+            syntax_error: None,
+        };
+        let refusal = match loader.documents() {
             Ok(documents) => return Ok(documents),
             Err(refusal) => refusal,
         };
-        let Some(repaired) = yaml_spaces::add_missing(&text, &refusal) else { return Err(refusal) };
+        let repaired = loader.syntax_error.and_then(|error| yaml_spaces::add_missing(&text, &error));
+        let Some(repaired) = repaired else { return Err(refusal) };
 
         // Each round reads the whole text again, so this also limits their number.
         reader.spend(repaired.len(), &Position::start_of(file)).map_err(|_| refusal)?;
         text = repaired;
-    }
-}
-
-fn parse_strictly(reader: &mut Reader<'_>, file: &str, text: &str) -> Result<Vec<Node>> {
-    let mut loader = Loader {
-        reader,
-        parser: Parser::new_from_str(text),
-        start: Position::start_of(file),
-        anchors: BTreeMap::new(),
-    };
-    let mut documents = Vec::new();
-    loop {
-        match loader.next()?.0 {
-            Event::StreamEnd => return Ok(documents),
-            Event::DocumentStart => documents.extend(loader.node(0)?.filter(|node| !node.is_null())),
-            _ => {}
-        }
     }
 }
 
@@ -167,9 +159,22 @@ struct Loader<'a, 'b> {
     parser: Parser<Chars<'a>>,
     start: Position,
     anchors: BTreeMap<usize, Node>,
+    /// Set if the parser has refused the text, as opposed to one of our own limits.
+    syntax_error: Option<ScanError>,
 }
 
 impl Loader<'_, '_> {
+    fn documents(&mut self) -> Result<Vec<Node>> {
+        let mut documents = Vec::new();
+        loop {
+            match self.next()?.0 {
+                Event::StreamEnd => return Ok(documents),
+                Event::DocumentStart => documents.extend(self.node(0)?.filter(|node| !node.is_null())),
+                _ => {}
+            }
+        }
+    }
+
     fn position(&self, marker: &Marker) -> Position {
         Position { line: marker.line(), column: marker.col() + 1, ..self.start.clone() }
     }
@@ -177,7 +182,11 @@ impl Loader<'_, '_> {
     fn next(&mut self) -> Result<(Event, Position)> {
         match self.parser.next_token() {
             Ok((event, marker)) => Ok((event, self.position(&marker))),
-            Err(err) => Err(self.position(err.marker()).says(format!("this is not valid YAML: {}", err.info()))),
+            Err(err) => {
+                let refusal = self.position(err.marker()).says(format!("this is not valid YAML: {}", err.info()));
+                self.syntax_error = Some(err);
+                Err(refusal)
+            }
         }
     }
 

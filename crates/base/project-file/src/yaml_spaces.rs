@@ -1,20 +1,17 @@
 //! Adds the spaces that YAML demands, but that Docker Compose does without. None of them changes a value.
 
-use flynn_project_types::Notice;
+use yaml_rust2::scanner::ScanError;
 
-/// Returns the text with more spaces at the place of a refusal, or `None` if the refusal has another cause.
-pub(crate) fn add_missing(text: &str, refusal: &Notice) -> Option<String> {
-    // The parser counts a lone carriage return as a line, so its positions would not fit.
-    if text.contains('\r') {
-        return None;
-    }
-
-    let reason = refusal.text.strip_prefix("this is not valid YAML: ")?;
-    let line_start: usize = text.split_inclusive('\n').take(refusal.line.checked_sub(1)?).map(str::len).sum();
-    let (column_start, _) = text[line_start..].char_indices().nth(refusal.column.checked_sub(1)?)?;
+/// Returns the text with more spaces at the place of an error, or `None` if the error has another cause.
+///
+/// The lines of the text end in line feeds only.
+pub(crate) fn add_missing(text: &str, error: &ScanError) -> Option<String> {
+    let earlier_lines = error.marker().line().checked_sub(1)?;
+    let line_start: usize = text.split_inclusive('\n').take(earlier_lines).map(str::len).sum();
+    let (column_start, _) = text[line_start..].char_indices().nth(error.marker().col())?;
     let (before, after) = text.split_at(line_start + column_start);
 
-    match reason {
+    match error.info() {
         // The parser reports the first two only between brackets, where the indentation has no meaning.
         "invalid indentation"
         | "invalid indentation in flow construct"

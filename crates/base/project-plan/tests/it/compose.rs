@@ -27,6 +27,7 @@ fn a_key_that_cannot_work_is_refused_with_its_line_and_column() {
 fn a_file_with_fewer_spaces_than_yaml_demands_is_read_as_docker_reads_it() {
     for (loose, strict) in [
         ("command: [\n    \"a\",\n    b\n    ]", "command: [a, b]"),
+        ("command: [\r    a,\r\n    b\r    ]", "command: [a, b]"),
         ("command: [\n  ä,\n\"b\"\n]", "command: [ä, b]"),
         ("environment: {\nA: b,\n  C: d\n}", "environment: {A: b, C: d}"),
         ("command: \"echo \\\"a\\\"\n    b\nc\"", "command: echo \"a\" b c"),
