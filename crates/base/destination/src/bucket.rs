@@ -43,6 +43,13 @@ const MISTAKES: [(&str, &str); 7] = [
     ("AuthenticationFailed", "the store refuses the credentials"),
 ];
 
+/// Parts of the libraries' messages that a wrong endpoint causes, with what the operator can do about them.
+const ENDPOINT_MISTAKES: [(&str, &str); 3] = [
+    ("invalid peer certificate", "the store needs a current certificate for its name from a public authority"),
+    ("received corrupt message", "the endpoint does not speak TLS; check its port, or begin its URL with http://"),
+    ("non-partial response", "the store cannot send parts of an object, which restores need; use another store"),
+];
+
 /// The library's messages may quote a whole page, and lack the reason why a connection has failed.
 pub(crate) fn store_error(err: object_store::Error) -> io::Error {
     let details = err.to_string().replace(char::is_control, " ");
@@ -55,6 +62,11 @@ pub(crate) fn store_error(err: object_store::Error) -> io::Error {
 
     let causes = std::iter::successors(err.source(), |cause| (*cause).source());
     let root_cause = causes.last().map(ToString::to_string).filter(|cause| !err.to_string().contains(cause));
+    let reason = root_cause.as_deref().unwrap_or(&details);
+    if let Some((_, remedy)) = ENDPOINT_MISTAKES.iter().find(|(known, _)| reason.contains(known)) {
+        return io::Error::other(format!("the destination failed: {remedy} ({reason:.300})"));
+    }
+
     match root_cause {
         Some(reason) => io::Error::other(format!("the destination failed: {reason:.200} ({details:.300})")),
         None => io::Error::other(format!("the destination failed: {details:.500}")),

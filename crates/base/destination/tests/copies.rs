@@ -280,6 +280,33 @@ async fn an_operator_who_mistypes_the_bucket_learns_that_it_does_not_exist() {
     assert!(!message.contains('<'), "{message}");
 }
 
+/// Returns why the check of a destination at this endpoint fails.
+async fn refusal_of_endpoint(endpoint: String) -> String {
+    let var = |name: &str| match name {
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
+        _ => (name == "S3_ENDPOINT").then(|| endpoint.clone()),
+    };
+    let bucket = Bucket::open(&Destination::from_vars("s3://backups/shop", Key::generate().into(), var)).unwrap();
+    bucket.check().await.unwrap_err().to_string()
+}
+
+#[tokio::test]
+async fn an_operator_whose_endpoint_cannot_work_learns_what_to_change() {
+    // Like `rclone serve s3`, this store answers a request for a range with the status 200.
+    let headers = [("etag", "\"1\""), ("last-modified", "Fri, 01 Jan 2021 00:00:00 GMT")];
+    let store = axum::Router::new().fallback(async move |_upload: bytes::Bytes| (headers, "an object"));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(axum::serve(listener, store).into_future());
+
+    let message = refusal_of_endpoint(format!("http://{address}")).await;
+    assert!(message.contains("the store cannot send parts of an object"), "{message}");
+
+    // An endpoint without a scheme is reached by HTTPS.
+    let message = refusal_of_endpoint(address.to_string()).await;
+    assert!(message.contains("the endpoint does not speak TLS"), "{message}");
+}
+
 #[tokio::test]
 async fn tar_gets_the_data_out_of_a_large_copy() {
     let (folder, data) = (tempfile::tempdir().unwrap(), "0123456".repeat(500_000));
