@@ -32,6 +32,7 @@ mod download;
 mod failure;
 mod interrupt;
 mod jobs;
+mod leaf;
 mod local;
 mod oauth;
 mod output;

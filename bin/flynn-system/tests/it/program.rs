@@ -2,12 +2,20 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
 use rustix::process::Signal;
 
 use crate::rig::{Program, command, connect, only_supervises, until};
+
+/// Starts a router on free ports, and returns it with its port for HTTP.
+fn start_router(routes: &Path) -> (Program, u16) {
+    let (http, https) = (flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
+    let arguments = ["--http-port", &http.to_string(), "--https-port", &https.to_string(), "--api-port", "0"];
+    (Program::start(&mut command(routes, &arguments)), http)
+}
 
 #[test]
 fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
@@ -19,9 +27,7 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
         r#"{{"routes": [{{"domain": "*", "service": "s"}}], "services": {{"s": {{"instances": ["{address}"]}}}}}}"#
     );
     std::fs::write(&routes, text).expect("the folder is ours");
-    let (http, https) = (flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
-    let arguments = ["--http-port", &http.to_string(), "--https-port", &https.to_string(), "--api-port", "0"];
-    let mut program = Program::start(&mut command(&routes, &arguments));
+    let (mut program, http) = start_router(&routes);
 
     let mut client = connect(http);
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("the router reads");
@@ -46,9 +52,7 @@ fn the_allocator_neither_asks_for_huge_pages_nor_forbids_them_to_child_processes
     let folder = tempfile::tempdir().expect("a folder");
     let routes = folder.path().join("routes.json");
     std::fs::write(&routes, "{}").expect("the folder is ours");
-    let (http, https) = (flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
-    let arguments = ["--http-port", &http.to_string(), "--https-port", &https.to_string(), "--api-port", "0"];
-    let program = Program::start(&mut command(&routes, &arguments));
+    let (program, http) = start_router(&routes);
     connect(http);
 
     let mappings = std::fs::read_to_string(format!("/proc/{}/smaps", program.pid())).expect("it runs");

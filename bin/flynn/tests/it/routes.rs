@@ -2,11 +2,17 @@
 
 use serde_json::{Value, json};
 
-use crate::rig::{Rig, file};
+use crate::rig::{CommandOutput, Rig, file};
 
 /// The route of this id as the API has it.
 async fn stored(rig: &Rig, id: &str) -> Value {
     rig.get(&format!("/apps/shop/routes/{id}")).await
+}
+
+/// Runs `flynn route` for the app `shop`, with the words of the line.
+async fn run_route(rig: &Rig, line: &str) -> CommandOutput {
+    let words: Vec<_> = ["-a", "shop", "route"].into_iter().chain(line.split(' ')).collect();
+    rig.flynn(&words).await
 }
 
 #[tokio::test]
@@ -125,10 +131,6 @@ async fn certificates_are_brought_in_pairs() {
 async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
     let rig = Rig::start().await;
     rig.app("shop").await;
-    let route = async |line: &str| {
-        let words: Vec<_> = ["-a", "shop", "route"].into_iter().chain(line.split(' ')).collect();
-        rig.flynn(&words).await
-    };
 
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = rcgen::CertificateParams::new(["tls.org".to_owned()]).unwrap();
@@ -138,12 +140,12 @@ async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
     file(&rig.home.work, "old.pem", &params.self_signed(&key).unwrap().pem());
     file(&rig.home.work, "locked.pem", &key.serialize_pem().replace("PRIVATE", "ENCRYPTED PRIVATE"));
 
-    route("add http -c valid.pem -k key.pem TLS.org").await.assert_eq(0, "http/UUID\n", "");
+    run_route(&rig, "add http -c valid.pem -k key.pem TLS.org").await.assert_eq(0, "http/UUID\n", "");
     let other_name = "Warning: the certificate is not valid for www.tls.org, so browsers refuse it.\n";
-    route("add http -c valid.pem -k key.pem www.tls.org").await.assert_eq(0, "http/UUID\n", other_name);
+    run_route(&rig, "add http -c valid.pem -k key.pem www.tls.org").await.assert_eq(0, "http/UUID\n", other_name);
     let expired = "Warning: the certificate expired on 2020-02-03, so browsers refuse it.\n";
-    route("update tls.org -c old.pem -k key.pem").await.assert_eq(0, "updated http/UUID\n", expired);
-    let locked = route("update tls.org -c valid.pem -k locked.pem").await;
+    run_route(&rig, "update tls.org -c old.pem -k key.pem").await.assert_eq(0, "updated http/UUID\n", expired);
+    let locked = run_route(&rig, "update tls.org -c valid.pem -k locked.pem").await;
     assert!(locked.status == 1 && locked.stderr.contains("has a passphrase"), "{locked:?}");
 }
 
@@ -161,8 +163,7 @@ async fn a_developer_learns_which_paths_of_a_private_domain_stay_open() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let route = async |line: &str| {
-        let words: Vec<_> = ["-a", "shop", "route"].into_iter().chain(line.split(' ')).collect();
-        let output = rig.flynn(&words).await;
+        let output = run_route(&rig, line).await;
         assert_eq!(output.status, 0, "{}", output.stderr);
         output.stderr
     };

@@ -8,8 +8,7 @@ use flynn_core::ApiState;
 use flynn_store::{self as store, Result};
 use tracing::info;
 
-/// Events are kept this long too, so the objects that they name can be looked up until then.
-const KEPT_FOR: TimeDelta = TimeDelta::days(90);
+const KEPT_FOR: TimeDelta = TimeDelta::days(store::old_records::HISTORY_DAYS as i64);
 const PASS_INTERVAL: Duration = Duration::from_secs(3600);
 /// A cluster that has just been updated may have the records of years. Requests come first.
 const BATCH_DELAY: Duration = Duration::from_secs(1);

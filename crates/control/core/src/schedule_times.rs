@@ -89,12 +89,7 @@ fn describe_invalid_field(expression: &str) -> Option<String> {
             continue;
         }
 
-        let is_backwards = |entry: &str| {
-            let range = entry.split_once('/').map_or(entry, |(range, _step)| range);
-            let Some((first, last)) = range.split_once('-') else { return false };
-            !is_valid_field(position, range) && is_valid_field(position, &format!("{last}-{first}"))
-        };
-        let remedy = if value.split(',').any(is_backwards) {
+        let remedy = if value.split(',').any(|entry| is_backwards_range(position, entry)) {
             "a range cannot wrap around, so write two ranges with a comma between them".to_owned()
         } else {
             format!("use {allowed}")
@@ -102,6 +97,13 @@ fn describe_invalid_field(expression: &str) -> Option<String> {
         return Some(format!("the {name} {value} in {expression:?} is invalid: {remedy}"));
     }
     None
+}
+
+/// Whether an entry of a field is a range that would be valid with its ends swapped, such as `22-2`.
+fn is_backwards_range(position: usize, entry: &str) -> bool {
+    let range = entry.split_once('/').map_or(entry, |(range, _step)| range);
+    let Some((first, last)) = range.split_once('-') else { return false };
+    !is_valid_field(position, range) && is_valid_field(position, &format!("{last}-{first}"))
 }
 
 fn is_valid_field(position: usize, value: &str) -> bool {

@@ -16,6 +16,9 @@ use sqlx::PgConnection;
 
 use crate::error::Result;
 
+/// For how many days events are kept. The records that they name are kept equally long, so that they can be looked up.
+pub const HISTORY_DAYS: u32 = 90;
+
 /// Keeps each statement short, although a release takes the rows of four other tables with it.
 const BATCH_SIZE: i64 = 200;
 

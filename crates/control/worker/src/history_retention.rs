@@ -41,7 +41,7 @@ impl Default for RetentionPolicy {
             deployments: 100,
             deployments_min_age: DAY * 30,
             scaling_ttl: DAY * 3,
-            events_ttl: DAY * 90,
+            events_ttl: DAY * flynn_store::old_records::HISTORY_DAYS,
             batch_size: 1000,
         }
     }

@@ -7,15 +7,13 @@ use flynn_controller_client::Client;
 use flynn_types::controller::TlsCert;
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::setup::address_of_domain;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use tokio::time::Instant;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{git, pin};
 use crate::commands::route::certificate;
 use crate::context::{self, Context};
 use crate::failure::Failure;
+use crate::leaf::Leaf;
 use crate::local::Cluster;
 use crate::usage::Arguments;
 use crate::{deploy, output, text_file};
@@ -92,13 +90,8 @@ fn check_names(cert: &str, domain: &str) -> Result<(), Failure> {
 }
 
 /// Whether the first certificate in a file has a list of alternative names, and that list does not cover this name.
-///
-/// Without a list, some programs accept the common name. An invalid certificate gets a message of its own later.
 fn lacks_name(cert: &str, name: &str) -> bool {
-    let Ok(leaf) = CertificateDer::from_pem_slice(cert.as_bytes()) else { return false };
-    let Ok((_, parsed)) = X509Certificate::from_der(&leaf) else { return false };
-
-    let has_list = parsed.subject_alternative_name().is_ok_and(|list| list.is_some());
+    let has_list = Leaf::of_chain(cert).is_some_and(|leaf| leaf.has_alternative_names);
     has_list && !flynn_certificate::is_valid_for(cert, name)
 }
 

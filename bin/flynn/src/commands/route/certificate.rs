@@ -2,11 +2,10 @@
 
 use std::io;
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
-use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
+use x509_parser::prelude::ASN1Time;
 
 use crate::failure::Failure;
+use crate::leaf::Leaf;
 use crate::usage::Arguments;
 use crate::{output, text_file};
 
@@ -56,12 +55,10 @@ pub(in crate::commands) fn read_files(
 
 /// Warns of a certificate that browsers refuse. It is still used, because a proxy in front of the cluster may accept it.
 pub(super) fn warn_if_unusable(cert: &str, domain: &str) {
-    let Ok(leaf) = CertificateDer::from_pem_slice(cert.as_bytes()) else { return };
-    let Ok((_, parsed)) = X509Certificate::from_der(&leaf) else { return };
+    let Some(leaf) = Leaf::of_chain(cert) else { return };
 
-    let end = parsed.validity().not_after;
-    if end < ASN1Time::now() {
-        let day = end.to_datetime().date();
+    if leaf.not_after < ASN1Time::now() {
+        let day = leaf.not_after.to_datetime().date();
         output::message(&format!("Warning: the certificate expired on {day}, so browsers refuse it."));
     }
     if !flynn_certificate::is_valid_for(cert, domain) {

@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use chrono::TimeDelta;
 use flynn_types::controller::{Deployment, DeploymentStatus, Event, Job};
+use flynn_types::router::Route;
 use flynn_worker::{RetentionPolicy, prune};
 use http::Method;
+use serde_json::json;
 use sqlx::PgPool;
 
 use crate::cluster::{Cluster, Scheduler, wait_until};
@@ -135,6 +137,8 @@ async fn an_app_that_was_deployed_and_purged_leaves_only_its_own_record_in_the_e
     let next = cluster.release(&app, &["web"]).await;
     let deployment = cluster.deploy(&app, &next).await;
     cluster.wait_until_finished(&deployment).await;
+    let route = json!({"type": "http", "domain": "preview.example", "service": "preview-web"});
+    let _: Route = cluster.send(Method::POST, "/apps/preview/routes", &route).await;
     cluster.http.send(Method::DELETE, "/apps/preview").await.expect("deleted");
     cluster.http.send(Method::DELETE, &format!("/deleted/{}", app.id)).await.expect("purged");
     wait_until("its jobs are down", async || (scheduler.count("down") == 2).then_some(())).await;
