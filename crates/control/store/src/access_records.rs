@@ -4,6 +4,9 @@
 //! Rows name their apps and teams. The restore job puts in the names that these have in the running cluster, and leaves out the
 //! apps that it has not restored. A row never replaces an existing one, and never comes back after it was removed.
 //! Projects are the exception, because they go back in time with their apps.
+//!
+//! A deleted app comes back with a new id, while its rows still have the old one. The restored app takes those rows over. Copies
+//! with new ids would not do: `removed_access` knows a row by its id, so a second restore would undo their removal.
 
 use flynn_database::encryption::{decrypt_json, encrypt_json};
 use serde_json::Value;
@@ -102,18 +105,23 @@ const TABLES: [Table; 13] = [
         import: "(id, email, role, team, app_id, is_from_group)
             SELECT s.id, email, role, s.team, a.app_id, is_from_group FROM saved s JOIN users USING (email)
             LEFT JOIN apps a ON a.name = source->>'app' AND a.deleted_at IS NULL
-            WHERE s.team IS NOT NULL OR a.app_id IS NOT NULL ON CONFLICT DO NOTHING",
+            WHERE (s.team IS NOT NULL OR a.app_id IS NOT NULL)
+              AND NOT EXISTS (SELECT FROM grants g WHERE g.email = s.email AND (g.team = s.team OR g.app_id = a.app_id))
+            ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id
+            WHERE grants.app_id IN (SELECT app_id FROM apps WHERE deleted_at IS NOT NULL)",
     },
     Table {
         name: "tokens",
         export: "SELECT *, ARRAY(SELECT name FROM apps WHERE app_id = ANY(app_ids) AND deleted_at IS NULL) AS apps
             FROM tokens WHERE kind IN ('api', 'team')",
+        // Nothing takes an app from a token, so adding the restored apps to an existing token undoes no removal.
         import: "(id, hash, kind, email, team, is_from_sso, name, app_ids, actions, data, expires_at, last_used_at, created_at)
             SELECT id, hash, CASE WHEN saved.team IS NULL THEN 'api' ELSE 'team' END, email, saved.team, is_from_sso, name, ids,
               actions, coalesce(data, 'null'), expires_at, last_used_at, created_at FROM saved,
               LATERAL (SELECT array_agg(app_id) AS ids FROM apps a WHERE source->'apps' ? a.name AND deleted_at IS NULL) found
             WHERE (app_ids IS NULL OR ids IS NOT NULL) AND (email IS NULL OR email IN (SELECT email FROM users))
-            ON CONFLICT DO NOTHING",
+            ON CONFLICT (id) DO UPDATE SET app_ids = ARRAY(SELECT DISTINCT unnest(tokens.app_ids || excluded.app_ids))
+            WHERE NOT tokens.app_ids @> excluded.app_ids",
     },
     Table {
         name: "audit_log",

@@ -248,7 +248,7 @@ pub struct Owners<'a> {
 /// Returns the tokens for scripts and the client's logins, or the one among them that has an id.
 pub async fn list(sql: &mut PgConnection, owners: &Owners<'_>, id: Option<Uuid>) -> Result<Vec<Token>> {
     let rows = sqlx::query(
-        "SELECT *, ARRAY(SELECT name FROM apps WHERE app_id = ANY(app_ids) ORDER BY name) AS apps FROM tokens
+        "SELECT *, ARRAY(SELECT DISTINCT name FROM apps WHERE app_id = ANY(app_ids) ORDER BY name) AS apps FROM tokens
          WHERE kind IN ('api', 'team', 'refresh') AND ($1::text IS NULL OR email = $1 OR team = ANY($3)) AND id = coalesce($2, id)
          ORDER BY created_at",
     );

@@ -210,3 +210,38 @@ async fn a_restore_brings_people_and_tokens_but_none_that_were_removed_since() {
         backup.audit("actor=admin@example.com").await.len()
     );
 }
+
+#[tokio::test]
+async fn a_deleted_app_is_restored_with_its_roles_and_tokens_but_without_those_that_were_removed() {
+    let company = Company::new().await;
+    let (pipeline, token) = company.deploy_token(&company.member("admin", "web", "admin").await).await;
+    let guest = company.member("guest", "rival", "viewer").await;
+    let leaver = company.member("leaver", "rival", "viewer").await;
+    for name in ["guest", "leaver"] {
+        let path = format!("/apps/shop/access/{name}@example.com");
+        company.controller.put(&path, &json!({ "role": "developer" })).await.empty();
+    }
+
+    let mut backup = Vec::new();
+    for path in ["/access-records/grants", "/access-records/tokens"] {
+        backup.push((path, company.controller.get(path).await.json::<Value>()));
+    }
+    company.controller.delete("/apps/shop/access/leaver@example.com").await.empty();
+    company
+        .execute("UPDATE apps SET deleted_at = now() WHERE name = 'shop'; UPDATE http_routes SET deleted_at = now()")
+        .await;
+
+    // A restore creates a new app, because the deleted one keeps its id. An operator may also repeat the restore.
+    company.controller.post("/apps?team=web", &json!({ "name": "shop" })).await.json::<App>();
+    for (path, rows) in backup.iter().chain(&backup) {
+        company.controller.post(path, rows).await.empty();
+    }
+
+    guest.post("/apps/shop/push", Value::Null).await.json::<App>();
+    pipeline.post("/apps/shop/push", Value::Null).await.json::<App>();
+    pipeline.get("/apps/other").await.not_found();
+    leaver.get("/apps/shop").await.not_found();
+
+    let tokens: Vec<Token> = company.controller.get("/tokens").await.json();
+    assert_eq!(tokens.iter().find(|listed| listed.id == token.id).unwrap().apps, ["shop"]);
+}
