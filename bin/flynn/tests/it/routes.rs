@@ -147,6 +147,10 @@ async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
     run_route(&rig, "update tls.org -c old.pem -k key.pem").await.assert_eq(0, "updated http/UUID\n", expired);
     let locked = run_route(&rig, "update tls.org -c valid.pem -k locked.pem").await;
     assert!(locked.status == 1 && locked.stderr.contains("has a passphrase"), "{locked:?}");
+
+    std::fs::write(rig.home.work.join("binary.der"), params.self_signed(&key).unwrap().der()).unwrap();
+    let binary = run_route(&rig, "update tls.org -c binary.der -k key.pem").await;
+    assert!(binary.status == 1 && binary.stderr.contains("not in the PEM format"), "{binary:?}");
 }
 
 #[tokio::test]
