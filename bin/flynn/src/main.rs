@@ -27,6 +27,7 @@ mod blobs;
 mod browser;
 mod commands;
 mod context;
+mod counterparts;
 mod deploy;
 mod download;
 mod failure;
@@ -98,7 +99,7 @@ fn run(words: &[String]) -> Result<(), Failure> {
 
     let (typed, rest) = (arguments.value("<command>").unwrap_or_default(), arguments.values("<args>"));
     let Line { command, words, app } = Line::read(typed, &rest).map_err(|unknown| {
-        let ours = spellings::counterpart_of_line(typed, &rest, arguments.value("-a"), arguments.value("-c"));
+        let ours = counterparts::counterpart_of_line(typed, &rest, arguments.value("-a"), arguments.value("-c"));
         ours.map_or(unknown, |ours| commands::spelled_differently(typed, &ours))
     })?;
 

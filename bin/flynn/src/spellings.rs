@@ -1,6 +1,7 @@
 //! Understands the spellings that people know from Heroku. A line that is valid as it stands keeps its meaning.
 
 use crate::commands::{self, Command};
+use crate::counterparts::counterpart;
 use crate::failure::Failure;
 use crate::usage::{Order, Usage};
 
@@ -37,37 +38,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("releases:rollback", "release rollback"),
     ("rollback", "release rollback"),
     ("run:detached", "run -d"),
-];
-
-/// Commands that work differently here, or that delete data. An entry covers the commands below it, and the first match counts.
-const COUNTERPARTS: &[(&str, &str)] = &[
-    ("addons:destroy", "flynn resource remove PROVIDER"),
-    ("apps:destroy", "flynn delete"),
-    ("buildpacks", "flynn env set BUILDPACK_URL=URL"),
-    ("certs:add", "flynn route update DOMAIN -c CERTIFICATE -k KEY"),
-    ("certs:update", "flynn route update DOMAIN -c CERTIFICATE -k KEY"),
-    ("certs", "flynn route update DOMAIN --auto-tls"),
-    ("console", "flynn run sh"),
-    ("destroy", "flynn delete"),
-    ("drains", "flynn cluster log-sink"),
-    ("pg:backups:capture", "flynn pg dump -f FILE"),
-    ("pg:backups:download", "flynn pg dump -f FILE"),
-    ("pg:backups:restore", "flynn pg restore -f FILE"),
-    ("pg:backups", "flynn backup"),
-    ("pg:copy", "flynn resource clone SOURCE/postgres"),
-    ("pg:pull", "flynn pg dump -f FILE"),
-    ("pg:push", "flynn pg restore -f FILE"),
-    // Removing the database first would fail for an app that needs one to start.
-    ("pg:reset", "flynn resource add postgres --as NEW_NAME && flynn resource promote NEW_NAME"),
-    ("ps:copy", "flynn cp web.1:FILE ."),
-    ("ps:exec", "flynn exec web.1"),
-    ("ps:forward", "flynn port-forward web.1 PORT"),
-    ("ps:resize", "flynn limit set web memory=2GB"),
-    ("ps:type", "flynn limit set web memory=2GB"),
-    ("push", "git push flynn main"),
-    ("redis:cli", "flynn redis redis-cli"),
-    ("ssh", "flynn exec web.1"),
-    ("status", "flynn ps"),
 ];
 
 /// The options of `heroku pg:psql`, which psql has too.
@@ -182,52 +152,6 @@ fn expand(name: &str) -> Vec<&str> {
     }
 }
 
-/// Returns what to type instead of another platform's command.
-pub(crate) fn counterpart(name: &str) -> Option<&'static str> {
-    let covers = |theirs: &str| name.strip_prefix(theirs).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'));
-    COUNTERPARTS.iter().find(|(theirs, _)| covers(theirs)).map(|(_, ours)| *ours)
-}
-
-/// Like [`counterpart`], for the app and the cluster that the line names. Otherwise a person who copies the command could delete
-/// the data of the current folder's app instead.
-pub(crate) fn counterpart_of_line(
-    name: &str,
-    rest: &[&str],
-    app: Option<&str>,
-    cluster: Option<&str>,
-) -> Option<String> {
-    let mut options = String::new();
-    if let Some(cluster) = cluster {
-        options += &format!("-c {cluster} ");
-    }
-    if let Some(app) = app_after_command(name, rest).or(app) {
-        options += &format!("-a {app} ");
-    }
-
-    let commands = counterpart(name)?.split(" && ").map(|command| match command.strip_prefix("flynn ") {
-        Some(words) => format!("flynn {options}{words}"),
-        None => command.to_owned(),
-    });
-    Some(commands.collect::<Vec<_>>().join(" && "))
-}
-
-/// Our `-a` also takes the name of a git remote, for which Heroku has `-r`.
-fn app_after_command<'a>(name: &str, rest: &[&'a str]) -> Option<&'a str> {
-    let mut arguments = Vec::new();
-    let mut words = rest.iter().copied().take_while(|word| *word != "--");
-    while let Some(word) = words.next() {
-        match word.split_once('=') {
-            Some(("--app" | "--remote", app)) => return Some(app),
-            None if matches!(word, "-a" | "--app" | "-r" | "--remote") => return words.next(),
-            None if !word.starts_with('-') => arguments.push(word),
-            _ => {}
-        }
-    }
-
-    // These two also take the app as their argument, and as the value of `--confirm`.
-    arguments.pop().filter(|_| matches!(name, "apps:destroy" | "destroy"))
-}
-
 /// Rewrites `--app` at the start of a command line.
 pub(crate) fn with_short_app_option(words: &[String]) -> Vec<String> {
     let mut words = words.to_vec();
@@ -274,14 +198,6 @@ mod tests {
     fn the_option_for_the_exit_code_does_not_take_the_app_from_the_command() {
         assert_eq!(read("run -x ls -a folder"), ("run ls -a folder".to_owned(), None));
         assert_eq!(read("run -x --exit-code ./sync --app shop"), ("run ./sync --app shop".to_owned(), None));
-    }
-
-    #[test]
-    fn a_user_who_wants_to_restore_is_not_told_to_overwrite_the_dump() {
-        assert_eq!(counterpart("pg:backups:restore"), Some("flynn pg restore -f FILE"));
-        assert_eq!(counterpart("pg:backups:download"), Some("flynn pg dump -f FILE"));
-        // Heroku also takes the verb as a word of its own.
-        assert_eq!(counterpart("pg:backups"), Some("flynn backup"));
     }
 
     #[test]

@@ -172,7 +172,7 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
     if let Some(command) = ALL.iter().find(|command| command.name == name) {
         return Ok(command);
     }
-    if let Some(ours) = crate::spellings::counterpart(name) {
+    if let Some(ours) = crate::counterparts::counterpart(name) {
         return Err(spelled_differently(name, ours));
     }
     let unknown = Failure::new(format!("{name} is not a flynn command. See 'flynn help'"));
