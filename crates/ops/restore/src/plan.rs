@@ -97,7 +97,7 @@ impl<'a> Plan<'a> {
             apps.push(AppPlan { saved, target: refuse_if_incomplete(saved, target), team });
         }
 
-        let databases = databases::plan(&apps, live, backup.is_copy);
+        let databases = databases::plan(&apps, live, ids, backup.is_copy);
         Self { apps, databases, teams, live, known_ids }
     }
 

@@ -8,6 +8,7 @@ use flynn_types::deleted::DeletedObject;
 use flynn_types::operation::former_name;
 
 use super::AppPlan;
+use crate::ids::Ids;
 use crate::survey::{LiveCluster, instance_of};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -57,10 +58,11 @@ pub(crate) fn displaced_by<'a>(
 pub(super) fn plan<'a>(
     apps: &[AppPlan<'a>],
     live: &'a LiveCluster,
+    ids: &Ids,
     is_copy: bool,
 ) -> BTreeMap<&'a str, DatabaseAction<'a>> {
     let restored: Vec<_> = apps.iter().filter(|app| app.is_restored()).collect();
-    let planner = Planner { restored, live, is_copy };
+    let planner = Planner { restored, live, ids, is_copy };
 
     let mut actions = BTreeMap::new();
     for role in planner.restored.iter().flat_map(|app| app.saved.databases()) {
@@ -72,6 +74,7 @@ pub(super) fn plan<'a>(
 struct Planner<'a, 'b> {
     restored: Vec<&'b AppPlan<'a>>,
     live: &'a LiveCluster,
+    ids: &'b Ids,
     is_copy: bool,
 }
 
@@ -89,7 +92,7 @@ impl<'a> Planner<'a, '_> {
         }
 
         // After an earlier restore or a move, another resource has taken the place of the saved one.
-        let in_use = same.filter(|it| !self.users_of(it).is_empty());
+        let in_use = same.filter(|it| self.users_of(it).iter().any(|id| !self.is_undeleted_twin(id, &saved.id)));
         for resource in in_use.map_or_else(|| self.successors_of(saved), |it| vec![it]) {
             let outside = self.users_of(resource).into_iter().filter(|id| !self.is_restored(id));
             let users: Vec<_> = outside.map(|id| self.live.app(id).map_or(id, |it| &it.app.name)).collect();
@@ -127,6 +130,14 @@ impl<'a> Planner<'a, '_> {
 
     fn is_restored(&self, app_id: &str) -> bool {
         self.restored.iter().filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
+    }
+
+    /// Whether the app is an earlier self of a restored app that had this resource: it was deleted, replaced by a restore, and
+    /// then undeleted under another name. Its database is its own, because the two apps have never shared it.
+    fn is_undeleted_twin(&self, app_id: &str, saved_id: &str) -> bool {
+        let holders = self.restored.iter().filter(|app| app.saved.role_of(saved_id).is_some());
+        let mut own_ids = holders.flat_map(|app| self.ids.of_app(&app.saved.app.id));
+        !self.is_restored(app_id) && own_ids.any(|id| id == app_id)
     }
 
     /// Whether the app is restored, and had this resource in the backup.

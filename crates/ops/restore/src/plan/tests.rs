@@ -78,6 +78,11 @@ impl Case {
         self.add("7", "newer", "web", attachments)
     }
 
+    /// An earlier restore has replaced the deleted app, which was then undeleted under another name, with its database.
+    fn restored_beside_undeleted(&mut self, attachments: &[ResourceAttachment]) -> &mut Self {
+        self.add("1", "old", "web", &[main("db")]).add(&ids().of_app("1")[1], "shop", "web", attachments)
+    }
+
     fn namesake(&mut self, team: &str) -> &mut Self {
         self.add("9", "shop", team, &[])
     }
@@ -231,6 +236,13 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
             "shared with another team by an administrator",
             |it| _ = it.own(&[main("db")]).add("7", "newer", "other", &[main("db")]),
             "db stays for newer",
+        ),
+        ("undeleted with its app", |it| _ = it.restored_beside_undeleted(&[main("next")]), "LoadBeside"),
+        ("undeleted, and then shared", |it| _ = it.restored_beside_undeleted(&[main("db")]), "db stays for old"),
+        (
+            "undeleted, and its successor shared",
+            |it| _ = it.restored_beside_undeleted(&[main("next")]).newer(&[main("next")]),
+            "next stays for newer",
         ),
         ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
         (

@@ -142,6 +142,24 @@ fn a_new_app_keeps_the_name(platform: &Platform, shop: &Repository<'_>) {
 mod slow {
     use super::*;
 
+    #[test]
+    fn a_restored_app_and_its_undeleted_original_keep_their_own_databases() {
+        const RESTORE: &str = "flynn cluster restore -y --file ../before.tar --app shop";
+        let platform = cluster(ClusterOptions::with_empty_disk(), DatabaseApp::IMAGES, None);
+        let user = User::at(&platform).unwrap();
+        let shop = shop(&platform, &user);
+        shop.run("flynn cluster backup -q --file ../before.tar");
+        write_numbers(&shop, 101, 110);
+
+        shop.run(&format!("flynn delete -y -r ''; {RESTORE}; flynn undelete shop --as old"));
+        psql(&shop, "shop", "DELETE FROM orders WHERE n > 50");
+        shop.run(RESTORE);
+
+        assert_rows(&shop, "shop", 100);
+        assert_rows(&shop, "old", 110);
+        platform.cluster.down().unwrap();
+    }
+
     /// An update leaves the databases of apps there.
     #[test]
     fn an_admin_restores_a_database_in_the_platforms_server() {
