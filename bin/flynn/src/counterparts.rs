@@ -55,7 +55,9 @@ pub(crate) fn counterpart_of_line(
 
     let commands = counterpart(name)?.split(" && ").map(|command| match command.strip_prefix("flynn ") {
         Some(words) => format!("flynn {options}{words}"),
-        None => command.to_owned(),
+        None if options.is_empty() => command.to_owned(),
+        // The remote `flynn` leads to the folder's app.
+        None => command.replace("git push flynn", "git push REMOTE"),
     });
     Some(commands.collect::<Vec<_>>().join(" && "))
 }
@@ -63,8 +65,9 @@ pub(crate) fn counterpart_of_line(
 /// The words after a command of Heroku, as far as they can name an app.
 #[derive(Default)]
 struct Arguments<'a> {
-    /// From `--app`, or from `--remote`, because our `-a` also takes the name of a git remote.
     app: Option<&'a str>,
+    /// Our `-a` also takes the name of a git remote.
+    remote: Option<&'a str>,
     /// Heroku's destructive commands take the name of their app as a confirmation.
     confirmed_app: Option<&'a str>,
     positional: Vec<&'a str>,
@@ -81,9 +84,13 @@ impl<'a> Arguments<'a> {
             }
 
             let (option, attached_value) = split_option(word);
+            let mut value = || attached_value.or_else(|| words.next());
             match option {
-                "-a" | "--app" | "-r" | "--remote" => arguments.app = attached_value.or_else(|| words.next()),
-                "--confirm" => arguments.confirmed_app = attached_value.or_else(|| words.next()),
+                "-a" | "--app" => arguments.app = value(),
+                "-r" | "--remote" => arguments.remote = value(),
+                "-c" | "--confirm" => arguments.confirmed_app = value(),
+                // Their values must not count as positional arguments.
+                "-e" | "--extensions" | "--exclude-table-data" => _ = value(),
                 _ => {}
             }
         }
@@ -98,7 +105,7 @@ impl<'a> Arguments<'a> {
         let owner_of_database = target.and_then(|target| target.split_once("::")).map(|(app, _)| app);
 
         let destroyed_app = target.filter(|_| matches!(command, "apps:destroy" | "destroy"));
-        owner_of_database.or(self.app).or(destroyed_app).or(global_app).or(self.confirmed_app)
+        owner_of_database.or(destroyed_app).or(self.app).or(self.remote).or(global_app).or(self.confirmed_app)
     }
 }
 

@@ -156,7 +156,12 @@ async fn a_user_who_copies_the_counterpart_of_a_heroku_command_changes_the_app_t
         ("pg:backups:restore blog::b101 DATABASE_URL -a shop", "flynn -a shop pg restore -f FILE"),
         ("-a shop ps:exec -- ls -a /tmp", "flynn -a shop exec web.1"),
         ("apps:destroy", "flynn delete"),
-        ("push -a shop", "git push flynn main"),
+        ("apps:destroy shop -a blog", "flynn -a shop delete"),
+        ("pg:pull -c shop shop::DATABASE local", "flynn -a shop pg dump -f FILE"),
+        ("pg:pull --exclude-table-data logs shop::DATABASE local", "flynn -a shop pg dump -f FILE"),
+        ("ps:exec -a shop -r staging", "flynn -a shop exec web.1"),
+        ("push", "git push flynn main"),
+        ("push -a shop", "git push REMOTE main"),
     ] {
         let output = home.flynn(&typed.split(' ').collect::<Vec<_>>()).await;
 
