@@ -94,7 +94,7 @@ pub async fn run(config: &Config) -> Result<bool> {
     let mut saved = SavedCluster::open(config, &server, &order).await?;
     saved.archive = archive;
 
-    let app_ids: Vec<_> = saved.apps.iter().map(|it| it.app.id.clone()).collect();
+    let names = saved.apps.iter().map(|it| (it.app.id.clone(), it.app.name.clone())).collect();
     let teams = access::team_ids(&saved.client).await.with_context(|| "read the teams of the backup".into())?;
     if let Some(name) = &order.app {
         saved.narrow_to(&server, name).await?;
@@ -108,7 +108,7 @@ pub async fn run(config: &Config) -> Result<bool> {
 
     let live =
         LiveCluster::read(&cluster.client, &saved.apps).await.with_context(|| "read the cluster's apps".into())?;
-    let backup = plan::Backup { apps: &saved.apps, app_ids: &app_ids, teams: &teams, is_copy: saved.is_copy };
+    let backup = plan::Backup { apps: &saved.apps, names: &names, teams: &teams, is_copy: saved.is_copy };
     let plan = Plan::new(&backup, &live, &cluster.ids);
     if let [plan::AppPlan { saved: app, target: Target::Refused(reason), .. }] = &plan.apps[..]
         && saved.is_one_app
@@ -182,7 +182,7 @@ async fn carry_out<'a>(
             report(&format!("{}: not restored: {reason}.", app.saved.app.name));
         }
     }
-    network::restore(saved, &cluster.client, &restored, is_new_cluster)
+    network::restore(saved, plan, &cluster.client, &restored, is_new_cluster)
         .await
         .with_context(|| "restore the network rules".into())?;
 

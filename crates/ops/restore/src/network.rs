@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use flynn_controller_client::{Client, ClientError, NetworkRule};
 
+use crate::plan::Plan;
 use crate::report;
 use crate::saved::SavedCluster;
 
@@ -12,6 +13,7 @@ use crate::saved::SavedCluster;
 /// `restored` has the cluster's id of each app that was restored, by its id in the backup.
 pub(crate) async fn restore(
     saved: &SavedCluster,
+    plan: &Plan<'_>,
     cluster: &Client,
     restored: &BTreeMap<String, String>,
     is_new_cluster: bool,
@@ -26,8 +28,8 @@ pub(crate) async fn restore(
         if !is_relevant || has_failed(from) || has_failed(to) {
             continue;
         }
-        // An app outside the restore keeps its id, whatever has its name now.
-        let [app, target] = [from, to].map(|id| restored.get(id).unwrap_or(id));
+        // An app outside the restore is found by its id, whatever has its name now.
+        let [app, target] = [from, to].map(|id| restored.get(id).map_or_else(|| plan.present_id(id), String::as_str));
         if !is_new_cluster && crosses_teams(cluster, app, target).await? {
             let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
             report(&format!("The link from {app} to {target} connects two teams, so only `flynn link` can add it."));

@@ -22,8 +22,8 @@ use crate::survey::{LiveApp, LiveCluster};
 pub(crate) struct Backup<'a> {
     /// The apps to restore.
     pub(crate) apps: &'a [SavedApp],
-    /// The ids of all apps in the backup, also with `--app`.
-    pub(crate) app_ids: &'a [String],
+    /// The names of all apps in the backup by their ids, also with `--app`.
+    pub(crate) names: &'a BTreeMap<String, String>,
     /// The id of each team, by its name.
     pub(crate) teams: &'a BTreeMap<String, String>,
     /// The only app already has the name that `--as` gives it.
@@ -40,6 +40,8 @@ pub(crate) struct Plan<'a> {
     live: &'a LiveCluster,
     /// The ids that the apps of the backup may have in the cluster.
     known_ids: BTreeSet<String>,
+    /// The apps of the backup that the cluster has, by their ids in the backup. Also has those outside the restore.
+    present: BTreeMap<&'a str, &'a LiveApp>,
 }
 
 pub(crate) struct AppPlan<'a> {
@@ -78,7 +80,8 @@ impl<'a> Plan<'a> {
     /// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
     pub(crate) fn new(backup: &Backup<'a>, live: &'a LiveCluster, ids: &Ids) -> Self {
         let teams = team_names(backup.teams, &live.teams);
-        let known_ids: BTreeSet<_> = backup.app_ids.iter().flat_map(|id| ids.of_app(id)).collect();
+        let known_ids: BTreeSet<_> = backup.names.keys().flat_map(|id| ids.of_app(id)).collect();
+        let present = find_by_ids(backup.names, live, ids);
 
         let mut apps = Vec::new();
         for saved in backup.apps {
@@ -86,7 +89,7 @@ impl<'a> Plan<'a> {
             let namesake = live.apps.iter().find(|it| it.app.name == saved.app.name);
             let target = if backup.is_copy {
                 match_copy(saved, namesake, &team, ids)
-            } else if let Some(same) = find_by_id(saved, live, ids) {
+            } else if let Some(same) = present.get(saved.app.id.as_str()) {
                 Target::Existing(same)
             } else {
                 // Any cluster's default team stands for "no team". Other teams are the same only if their ids are.
@@ -98,7 +101,12 @@ impl<'a> Plan<'a> {
         }
 
         let databases = databases::plan(&apps, live, ids, backup.is_copy);
-        Self { apps, databases, teams, live, known_ids }
+        Self { apps, databases, teams, live, known_ids, present }
+    }
+
+    /// Returns the id that a saved app has in the cluster, which is another one after its deletion and an earlier restore.
+    pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> &'b str {
+        self.present.get(saved_id).map_or(saved_id, |it| &it.app.id)
     }
 
     /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.
@@ -140,11 +148,29 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
     names
 }
 
-/// Both the original and a restored app may exist, after an undelete under another name. The name then decides.
-fn find_by_id<'a>(saved: &SavedApp, live: &'a LiveCluster, ids: &Ids) -> Option<&'a LiveApp> {
-    let candidates = ids.of_app(&saved.app.id);
-    let found = candidates.iter().filter_map(|id| live.app(id)).filter(|it| !it.app.is_system());
-    found.min_by_key(|it| it.app.name != saved.app.name)
+/// Returns the cluster's app for each saved one that has any, by the id in the backup.
+///
+/// Both the original and a restored app may exist, after an undelete under another name. If the backup has both too, each is an
+/// app of its own. Otherwise the name decides.
+fn find_by_ids<'a>(
+    saved_names: &'a BTreeMap<String, String>,
+    live: &'a LiveCluster,
+    ids: &Ids,
+) -> BTreeMap<&'a str, &'a LiveApp> {
+    let user_apps = live.apps.iter().filter(|it| !it.app.is_system());
+    let live_by_id: BTreeMap<_, _> = user_apps.map(|it| (&it.app.id, it)).collect();
+
+    let mut present = BTreeMap::new();
+    for (saved_id, saved_name) in saved_names {
+        let mut candidates = ids.of_app(saved_id);
+        candidates.retain(|id| id == saved_id || !saved_names.contains_key(id));
+
+        let found = candidates.iter().filter_map(|id| live_by_id.get(id).copied());
+        if let Some(app) = found.min_by_key(|it| it.app.name != *saved_name) {
+            present.insert(saved_id.as_str(), app);
+        }
+    }
+    present
 }
 
 /// `team` is the saved app's team, if the cluster has that very team.

@@ -149,7 +149,7 @@ impl SavedCluster {
         let mut sql = server.connect(&self.database).await?;
         for statement in [
             "DELETE FROM grants WHERE (app_id = ANY($1::uuid[])) IS NOT TRUE",
-            "DELETE FROM tokens WHERE (app_ids <@ $1::uuid[]) IS NOT TRUE",
+            "DELETE FROM tokens WHERE (app_ids && $1::uuid[]) IS NOT TRUE",
             "DELETE FROM repositories WHERE app_id <> ALL($1::uuid[])",
             "DELETE FROM teams WHERE name NOT IN (SELECT team FROM apps WHERE app_id = ANY($1::uuid[]))",
         ] {

@@ -92,7 +92,7 @@ impl<'a> Planner<'a, '_> {
         }
 
         // After an earlier restore or a move, another resource has taken the place of the saved one.
-        let in_use = same.filter(|it| self.users_of(it).iter().any(|id| !self.is_undeleted_twin(id, &saved.id)));
+        let in_use = same.filter(|it| !self.users_of(it).is_empty() && !self.belongs_to_undeleted_twin(it));
         for resource in in_use.map_or_else(|| self.successors_of(saved), |it| vec![it]) {
             let outside = self.users_of(resource).into_iter().filter(|id| !self.is_restored(id));
             let users: Vec<_> = outside.map(|id| self.live.app(id).map_or(id, |it| &it.app.name)).collect();
@@ -132,12 +132,17 @@ impl<'a> Planner<'a, '_> {
         self.restored.iter().filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
     }
 
-    /// Whether the app is an earlier self of a restored app that had this resource: it was deleted, replaced by a restore, and
-    /// then undeleted under another name. Its database is its own, because the two apps have never shared it.
-    fn is_undeleted_twin(&self, app_id: &str, saved_id: &str) -> bool {
-        let holders = self.restored.iter().filter(|app| app.saved.role_of(saved_id).is_some());
+    /// Whether a saved resource went with an earlier self of a restored app: one that was deleted, replaced by a restore, and
+    /// then undeleted under another name. The two apps have never shared the resource, so the restored one must not get it.
+    fn belongs_to_undeleted_twin(&self, resource: &'a Resource) -> bool {
+        let users = self.users_of(resource);
+        if users.iter().any(|id| self.is_restored(id)) {
+            return false;
+        }
+
+        let holders = self.restored.iter().filter(|app| app.saved.role_of(&resource.id).is_some());
         let mut own_ids = holders.flat_map(|app| self.ids.of_app(&app.saved.app.id));
-        !self.is_restored(app_id) && own_ids.any(|id| id == app_id)
+        own_ids.any(|id| users.contains(&id.as_str()))
     }
 
     /// Whether the app is restored, and had this resource in the backup.

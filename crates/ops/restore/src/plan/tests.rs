@@ -118,8 +118,8 @@ impl Case {
     }
 
     fn with_plan<T>(&self, read: impl FnOnce(&Plan<'_>) -> T) -> T {
-        let app_ids: Vec<_> = self.saved.iter().map(|it| it.app.id.clone()).collect();
-        let backup = Backup { apps: &self.saved, app_ids: &app_ids, teams: &self.saved_teams, is_copy: self.is_copy };
+        let names = self.saved.iter().map(|it| (it.app.id.clone(), it.app.name.clone())).collect();
+        let backup = Backup { apps: &self.saved, names: &names, teams: &self.saved_teams, is_copy: self.is_copy };
         read(&Plan::new(&backup, &self.live, &ids()))
     }
 
@@ -163,6 +163,11 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
             "replaces shop",
         ),
         (
+            "deleted, while the app that an earlier restore made of it is in the backup too",
+            |it| it.add(&ids().of_app("1")[1], "store", "web", &[]).save(&ids().of_app("1")[1], "store", &[]),
+            "new in web",
+        ),
+        (
             "name taken by another saved app",
             |it| it.namesake("web").save("9", "blog", &[]),
             "refused: its name now belongs to an app that has another name",
@@ -201,6 +206,15 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
         let target = Case::new(*change).target();
         assert!(target.starts_with(expected), "{name}: {target}");
     }
+}
+
+#[test]
+fn a_saved_link_leads_to_the_restored_app_and_not_to_its_undeleted_original() {
+    let case = Case::new(|it| _ = it.restored_beside_undeleted(&[]));
+    case.with_plan(|plan| assert_eq!(plan.present_id("1"), ids().of_app("1")[1]));
+
+    let deleted = Case::new(|it| _ = it.namesake("web"));
+    deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), "1"));
 }
 
 #[test]
@@ -243,6 +257,11 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
             "undeleted, and its successor shared",
             |it| _ = it.restored_beside_undeleted(&[main("next")]).newer(&[main("next")]),
             "next stays for newer",
+        ),
+        (
+            "undeleted, and shared by the undeleted app",
+            |it| _ = it.restored_beside_undeleted(&[main("next")]).newer(&[main("db")]),
+            "LoadBeside",
         ),
         ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
         (

@@ -39,7 +39,9 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
         Credential(shop.run(&developer.typing("flynn token create --actions all ci 2>/dev/null")).trim().to_owned());
     let release = shop.read_addresses(&token, providers.len() + 1);
     shop.read_without_writing(&developer, providers);
-    let pipeline = Credential(shop.run("flynn token create --team retail pipeline 2>/dev/null").trim().to_owned());
+    shop.run("flynn create -r '' --team retail blog");
+    let pipeline = shop.run("flynn token create --team retail --apps shop,blog pipeline 2>/dev/null");
+    let pipeline = Credential(pipeline.trim().to_owned());
     shop.run("flynn cluster backup -q --file before.tar");
 
     // Rotations replace the app's own job, so another app keeps connections with the old passwords open.
@@ -78,7 +80,7 @@ pub(super) fn a_developer_leaves(platform: &Platform, operator: &Repository<'_>,
         let response = platform.api_as(&pipeline, Method::GET, "/apps/shop", &Value::Null).unwrap();
         assert_eq!(response.status, StatusCode::OK, "the team's token for the app, after {going_back}");
     }
-    shop.run("flynn delete -y --purge");
+    shop.run("flynn delete -y --purge; flynn -a blog delete -y --purge");
 }
 
 impl Shop<'_> {
