@@ -180,9 +180,20 @@ async fn running_out_of_connections_is_a_retryable_error() {
 async fn read_only(server: &DedicatedServer, on: bool) {
     let options = server.options().options([("default_transaction_read_only", "off")]);
     let mut sql = PgConnection::connect_with(&options).await.unwrap();
-    let statement = format!("ALTER SYSTEM SET default_transaction_read_only = {}", if on { "on" } else { "off" });
+    let value = if on { "on" } else { "off" };
+    let statement = format!("ALTER SYSTEM SET default_transaction_read_only = {value}");
     sql.execute(AssertSqlSafe(statement)).await.unwrap();
     sql.execute("SELECT pg_reload_conf()").await.unwrap();
+
+    // That function only sends a signal. The server passes it on to the existing connections before it accepts another one.
+    let has_reloaded = async || {
+        let mut sql = PgConnection::connect_with(&server.options()).await.unwrap();
+        let select = sqlx::query_scalar("SHOW default_transaction_read_only");
+        let setting: String = select.fetch_one(&mut sql).await.unwrap();
+        if setting == value { Ok(()) } else { Err(setting) }
+    };
+    let timeout = flynn_test_support::timeout::seconds(30);
+    flynn_test_support::wait::until("the server reads its settings", timeout, has_reloaded).await;
 }
 
 #[tokio::test]
@@ -194,12 +205,10 @@ async fn a_read_only_server_causes_a_retryable_error() {
         let controller = &controller;
         async move { controller.post("/apps", &json!({ "name": format!("refused-{number}") })).await }
     }));
-    // The first may have got through before the server read its settings.
-    let (refused, rest): (Vec<_>, Vec<_>) =
-        responses.await.into_iter().partition(|response| response.status == StatusCode::SERVICE_UNAVAILABLE);
-    assert!(rest.iter().all(|response| response.status == StatusCode::OK), "{}", rest[0].text());
-    refused.iter().for_each(|response| drop(assert_retryable(response)));
-    assert!(!refused.is_empty());
+    for response in responses.await {
+        assert_retryable(&response);
+    }
+
     read_only(&server, false).await;
     wait_until_recovered(&controller, "last").await;
     assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
