@@ -12,6 +12,7 @@ use rtnetlink::packet_route::link::{InfoData, InfoKind, LinkAttribute, LinkFlags
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol, RouteScope};
 use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{Handle, LinkGetRequest, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::AbortHandle;
 
 use crate::{Ipv4Net, MacAddr};
@@ -62,11 +63,16 @@ impl KernelError {
 
 /// Maximum number of attempts at an interrupted dump.
 const MAX_DUMP_ATTEMPTS: u32 = 100;
+/// The kernel drops the answers that do not fit into the socket's buffer, and their requests then wait for ever. The usual
+/// buffer of 208 KiB holds the descriptions of about fifty interfaces.
+const MAX_OPEN_LINK_REQUESTS: usize = 16;
 
 /// A netlink socket in one network namespace. Works from any thread.
 pub(crate) struct Netlink {
     pub(crate) handle: Handle,
     connection: AbortHandle,
+    /// Only requests about interfaces need this limit, because each job that starts or stops makes some.
+    link_requests: Semaphore,
 }
 
 impl Drop for Netlink {
@@ -160,24 +166,32 @@ impl Netlink {
     pub(crate) fn open() -> Result<Self, KernelError> {
         let (connection, handle, _) =
             rtnetlink::new_connection().map_err(|err| KernelError::new("open a netlink socket", err))?;
-        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
+        let link_requests = Semaphore::new(MAX_OPEN_LINK_REQUESTS);
+        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle(), link_requests })
+    }
+
+    /// Waits until the socket has room for another answer. The semaphore is never closed, so there is always a permit.
+    async fn reserve_answer(&self) -> Option<SemaphorePermit<'_>> {
+        self.link_requests.acquire().await.ok()
     }
 
     /// All interfaces.
     pub(crate) async fn links(&self) -> Result<Vec<Link>, KernelError> {
+        let _room = self.reserve_answer().await;
         let links = dump("interfaces", || self.handle.link().dump().execute()).await?;
         Ok(links.into_iter().map(Link::from).collect())
     }
 
     pub(crate) async fn link(&self, name: &str) -> Result<Option<Link>, KernelError> {
-        Self::find_link(self.handle.link().dump().match_name(name), name).await
+        self.find_link(self.handle.link().dump().match_name(name), name).await
     }
 
     pub(crate) async fn link_at(&self, index: u32) -> Result<Option<Link>, KernelError> {
-        Self::find_link(self.handle.link().dump().match_ifindex(index), &index.to_string()).await
+        self.find_link(self.handle.link().dump().match_ifindex(index), &index.to_string()).await
     }
 
-    async fn find_link(request: LinkGetRequest, name: &str) -> Result<Option<Link>, KernelError> {
+    async fn find_link(&self, request: LinkGetRequest, name: &str) -> Result<Option<Link>, KernelError> {
+        let _room = self.reserve_answer().await;
         let found = request.execute().try_next().await;
         match found.map_err(|err| KernelError::from_netlink(format!("look up interface {name}"), err)) {
             Err(err) if err.is_not_found() => Ok(None),
@@ -186,17 +200,20 @@ impl Netlink {
     }
 
     pub(crate) async fn add_link(&self, what: &str, message: LinkMessage) -> Result<(), KernelError> {
+        let _room = self.reserve_answer().await;
         let added = self.handle.link().add(message).execute().await;
         added.map_err(|err| KernelError::from_netlink(format!("create {what}"), err))
     }
 
     pub(crate) async fn set_link(&self, what: &str, message: LinkMessage) -> Result<(), KernelError> {
+        let _room = self.reserve_answer().await;
         let set = self.handle.link().set(message).execute().await;
         set.map_err(|err| KernelError::from_netlink(format!("change {what}"), err))
     }
 
     /// Succeeds if the interface does not exist.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), KernelError> {
+        let _room = self.reserve_answer().await;
         let deleted = self.handle.link().del_ifindex(index).execute().await;
         match deleted.map_err(|err| KernelError::from_netlink(format!("delete interface {index}"), err)) {
             Err(err) if !err.is_not_found() => Err(err),

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_network::Access;
+use flynn_types::id::JobId;
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 
 use crate::lan::{Echo, Lan, exists, inside, interfaces, job, run, wait_until_reachable};
@@ -117,7 +119,7 @@ fn a_stale_interface_is_replaced_and_a_foreign_one_is_not() {
 }
 
 #[test]
-fn two_hundred_containers_at_once_have_two_hundred_addresses() {
+fn two_hundred_containers_start_and_stop_at_once() {
     let lan = Lan::new();
     let one = lan.start_host(1);
     let network = one.network();
@@ -142,4 +144,13 @@ fn two_hundred_containers_at_once_have_two_hundred_addresses() {
     assert_eq!((addresses.len(), names.len()), (200, 200));
     let ports = run(&one.namespace, "ip -br link show master flynnbr0 up");
     assert_eq!(ports.lines().count(), 200);
+
+    // The kernel's answers to so many requests do not fit into the buffer of one socket.
+    let (network, pins) = (one.network(), one.config.pins_dir.clone());
+    one.run(async move {
+        let ids: Vec<_> = (0..200).map(|number| job(&format!("job{number}"))).collect();
+        let detach = async |id: &JobId| network.detach(id, &pins.join(id.as_str()).join("netns")).await;
+        join_all(ids.iter().map(detach)).await;
+    });
+    assert_eq!(run(&one.namespace, "ip -br link show master flynnbr0"), "");
 }
