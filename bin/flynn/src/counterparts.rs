@@ -1,4 +1,4 @@
-//! Tells people what to type instead of a command of Heroku that Flynn does not run as it stands.
+//! Suggests the equivalent Flynn command when a user types an unsupported Heroku command.
 
 /// Commands that work differently here, or that delete data. An entry covers the commands below it, and the first match counts.
 const COUNTERPARTS: &[(&str, &str)] = &[
@@ -49,7 +49,7 @@ pub(crate) fn counterpart_of_line(
     if let Some(cluster) = cluster {
         options += &format!("-c {cluster} ");
     }
-    if let Some(app) = Arguments::read(rest).target_app(name, app) {
+    if let Some(app) = HerokuArguments::read(rest).target_app(name, app) {
         options += &format!("-a {app} ");
     }
 
@@ -62,9 +62,9 @@ pub(crate) fn counterpart_of_line(
     Some(commands.collect::<Vec<_>>().join(" && "))
 }
 
-/// The words after a command of Heroku, as far as they can name an app.
+/// The arguments of a Heroku command that can name an app.
 #[derive(Default)]
-struct Arguments<'a> {
+struct HerokuArguments<'a> {
     app: Option<&'a str>,
     /// Our `-a` also takes the name of a git remote.
     remote: Option<&'a str>,
@@ -73,7 +73,7 @@ struct Arguments<'a> {
     positional: Vec<&'a str>,
 }
 
-impl<'a> Arguments<'a> {
+impl<'a> HerokuArguments<'a> {
     fn read(rest: &[&'a str]) -> Self {
         let mut arguments = Self::default();
         let mut words = rest.iter().copied().take_while(|word| *word != "--");

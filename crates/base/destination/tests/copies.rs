@@ -19,12 +19,16 @@ use flynn_types::backup::{Contents, Destination, SavedVolume};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 
-fn open(store: &TestBucket, key: String) -> Bucket {
+fn open_at(endpoint: &str, url: &str, key: String) -> Bucket {
     let var = |name: &str| match name {
         "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
-        _ => (name == "S3_ENDPOINT").then(|| store.endpoint(store.port())),
+        _ => (name == "S3_ENDPOINT").then(|| endpoint.to_owned()),
     };
-    Bucket::open(&Destination::from_vars(&format!("s3://{}/shop", store.name), key.into(), var)).unwrap()
+    Bucket::open(&Destination::from_vars(url, key.into(), var)).unwrap()
+}
+
+fn open(store: &TestBucket, key: String) -> Bucket {
+    open_at(&store.endpoint(store.port()), &format!("s3://{}/shop", store.name), key)
 }
 
 /// Returns the archive of a stored backup that lists these items.
@@ -269,11 +273,7 @@ async fn a_download_that_breaks_off_is_not_taken_for_a_damaged_copy() {
 #[tokio::test]
 async fn an_operator_who_mistypes_the_bucket_learns_that_it_does_not_exist() {
     let store = TestBucket::create(CloudProvider::ALL[0], "mistyped");
-    let var = |name: &str| match name {
-        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
-        _ => (name == "S3_ENDPOINT").then(|| store.endpoint(store.port())),
-    };
-    let bucket = Bucket::open(&Destination::from_vars("s3://absent/shop", Key::generate().into(), var)).unwrap();
+    let bucket = open_at(&store.endpoint(store.port()), "s3://absent/shop", Key::generate());
 
     let message = bucket.check().await.unwrap_err().to_string();
     assert!(message.starts_with("the destination failed: the bucket does not exist (NoSuchBucket"), "{message}");
@@ -281,12 +281,8 @@ async fn an_operator_who_mistypes_the_bucket_learns_that_it_does_not_exist() {
 }
 
 /// Returns why the check of a destination at this endpoint fails.
-async fn refusal_of_endpoint(endpoint: String) -> String {
-    let var = |name: &str| match name {
-        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("secret".to_owned()),
-        _ => (name == "S3_ENDPOINT").then(|| endpoint.clone()),
-    };
-    let bucket = Bucket::open(&Destination::from_vars("s3://backups/shop", Key::generate().into(), var)).unwrap();
+async fn refusal_of_endpoint(endpoint: &str) -> String {
+    let bucket = open_at(endpoint, "s3://backups/shop", Key::generate());
     bucket.check().await.unwrap_err().to_string()
 }
 
@@ -299,11 +295,11 @@ async fn an_operator_whose_endpoint_cannot_work_learns_what_to_change() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, store).into_future());
 
-    let message = refusal_of_endpoint(format!("http://{address}")).await;
+    let message = refusal_of_endpoint(&format!("http://{address}")).await;
     assert!(message.contains("the store cannot send parts of an object"), "{message}");
 
     // An endpoint without a scheme is reached by HTTPS.
-    let message = refusal_of_endpoint(address.to_string()).await;
+    let message = refusal_of_endpoint(&address.to_string()).await;
     assert!(message.contains("the endpoint does not speak TLS"), "{message}");
 }
 
