@@ -3,15 +3,17 @@
 mod changes;
 mod databases;
 mod describe;
+mod lineage;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use flynn_types::access::DEFAULT_TEAM;
 use flynn_types::controller::app_meta;
 
 pub(crate) use databases::{DatabaseAction, displaced_by, is_former};
+use lineage::Lineage;
 
 use crate::ids::Ids;
 use crate::projects::Membership;
@@ -38,10 +40,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) teams: BTreeMap<String, String>,
     /// The cluster as it was when the plan was made.
     live: &'a LiveCluster,
-    /// The ids that the apps of the backup may have in the cluster.
-    known_ids: BTreeSet<String>,
-    /// The apps of the backup that the cluster has, by their ids in the backup. Also has those outside the restore.
-    present: BTreeMap<&'a str, &'a LiveApp>,
+    lineage: Lineage<'a>,
 }
 
 pub(crate) struct AppPlan<'a> {
@@ -80,8 +79,7 @@ impl<'a> Plan<'a> {
     /// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
     pub(crate) fn new(backup: &Backup<'a>, live: &'a LiveCluster, ids: &Ids) -> Self {
         let teams = team_names(backup.teams, &live.teams);
-        let known_ids: BTreeSet<_> = backup.names.keys().flat_map(|id| ids.of_app(id)).collect();
-        let present = find_by_ids(backup.names, live, ids);
+        let lineage = Lineage::new(backup.names, live, ids);
 
         let mut apps = Vec::new();
         for saved in backup.apps {
@@ -89,24 +87,24 @@ impl<'a> Plan<'a> {
             let namesake = live.apps.iter().find(|it| it.app.name == saved.app.name);
             let target = if backup.is_copy {
                 match_copy(saved, namesake, &team, ids)
-            } else if let Some(same) = present.get(saved.app.id.as_str()) {
-                Target::Existing(same)
+            } else if let Some(target) = match_by_id(saved, &lineage) {
+                target
             } else {
                 // Any cluster's default team stands for "no team". Other teams are the same only if their ids are.
                 let is_same_team =
                     team == DEFAULT_TEAM || live.teams.get(&team) == backup.teams.get(&saved.access.team);
-                match_by_name(saved, namesake, is_same_team.then_some(&team), &known_ids)
+                match_by_name(saved, namesake, is_same_team.then_some(&team), &lineage)
             };
             apps.push(AppPlan { saved, target: refuse_if_incomplete(saved, target), team });
         }
 
-        let databases = databases::plan(&apps, live, ids, backup.is_copy);
-        Self { apps, databases, teams, live, known_ids, present }
+        let databases = databases::plan(&apps, live, &lineage, backup.is_copy);
+        Self { apps, databases, teams, live, lineage }
     }
 
     /// Returns the id that a saved app has in the cluster, which is another one after its deletion and an earlier restore.
     pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> &'b str {
-        self.present.get(saved_id).map_or(saved_id, |it| &it.app.id)
+        if let [same] = self.lineage.candidates(saved_id) { &same.app.id } else { saved_id }
     }
 
     /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.
@@ -148,29 +146,21 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
     names
 }
 
-/// Returns the cluster's app for each saved one that has any, by the id in the backup.
-///
-/// Both the original and a restored app may exist, after an undelete under another name. If the backup has both too, each is an
-/// app of its own. Otherwise the name decides.
-fn find_by_ids<'a>(
-    saved_names: &'a BTreeMap<String, String>,
-    live: &'a LiveCluster,
-    ids: &Ids,
-) -> BTreeMap<&'a str, &'a LiveApp> {
-    let user_apps = live.apps.iter().filter(|it| !it.app.is_system());
-    let live_by_id: BTreeMap<_, _> = user_apps.map(|it| (&it.app.id, it)).collect();
-
-    let mut present = BTreeMap::new();
-    for (saved_id, saved_name) in saved_names {
-        let mut candidates = ids.of_app(saved_id);
-        candidates.retain(|id| id == saved_id || !saved_names.contains_key(id));
-
-        let found = candidates.iter().filter_map(|id| live_by_id.get(id).copied());
-        if let Some(app) = found.min_by_key(|it| it.app.name != *saved_name) {
-            present.insert(saved_id.as_str(), app);
+/// Returns `None` if no app of the cluster stems from the saved one.
+fn match_by_id<'a>(saved: &SavedApp, lineage: &Lineage<'a>) -> Option<Target<'a>> {
+    match lineage.candidates(&saved.app.id) {
+        [] => None,
+        [same] => Some(Target::Existing(same)),
+        several => {
+            let name = &saved.app.name;
+            let names: Vec<_> = several.iter().map(|it| it.app.name.as_str()).collect();
+            Some(Target::Refused(format!(
+                "it may be any of the apps {}. Restore it with `--app {name} --as NAME`, or first give the right one its \
+                 saved name with `flynn -a APP rename {name}`",
+                names.join(", ")
+            )))
         }
     }
-    present
 }
 
 /// `team` is the saved app's team, if the cluster has that very team.
@@ -178,13 +168,13 @@ fn match_by_name<'a>(
     saved: &SavedApp,
     namesake: Option<&'a LiveApp>,
     team: Option<&String>,
-    known_ids: &BTreeSet<String>,
+    lineage: &Lineage<'_>,
 ) -> Target<'a> {
     let Some(namesake) = namesake else { return Target::New };
     let name = &saved.app.name;
     let owner = if namesake.app.is_system() {
         return Target::LeftOut;
-    } else if known_ids.contains(&namesake.app.id) {
+    } else if lineage.has(&namesake.app.id) {
         "an app that has another name in the backup".to_owned()
     } else if team != Some(&namesake.team) {
         format!("an app of another team ({})", namesake.team)

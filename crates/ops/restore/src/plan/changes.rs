@@ -40,7 +40,7 @@ impl Plan<'_> {
             match &self.databases[id] {
                 DatabaseAction::Recreate => {
                     // The list of deleted objects does not show which resources a deleted app has taken with it.
-                    let may_be_deleted = deleted.iter().any(|it| it.id == id || self.known_ids.contains(&it.id));
+                    let may_be_deleted = deleted.iter().any(|it| it.id == id || self.lineage.is_possible_id(&it.id));
                     if may_be_deleted || present.is_some_and(|it| !it.env.contains_key(LOADING_VARIABLE)) {
                         return Some(format!("the cluster may have data of the database {id} again"));
                     }

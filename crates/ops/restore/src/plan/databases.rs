@@ -8,7 +8,7 @@ use flynn_types::deleted::DeletedObject;
 use flynn_types::operation::former_name;
 
 use super::AppPlan;
-use crate::ids::Ids;
+use super::lineage::Lineage;
 use crate::survey::{LiveCluster, instance_of};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,11 +58,11 @@ pub(crate) fn displaced_by<'a>(
 pub(super) fn plan<'a>(
     apps: &[AppPlan<'a>],
     live: &'a LiveCluster,
-    ids: &Ids,
+    lineage: &Lineage<'a>,
     is_copy: bool,
 ) -> BTreeMap<&'a str, DatabaseAction<'a>> {
     let restored: Vec<_> = apps.iter().filter(|app| app.is_restored()).collect();
-    let planner = Planner { restored, live, ids, is_copy };
+    let planner = Planner { restored, live, lineage, is_copy };
 
     let mut actions = BTreeMap::new();
     for role in planner.restored.iter().flat_map(|app| app.saved.databases()) {
@@ -74,7 +74,7 @@ pub(super) fn plan<'a>(
 struct Planner<'a, 'b> {
     restored: Vec<&'b AppPlan<'a>>,
     live: &'a LiveCluster,
-    ids: &'b Ids,
+    lineage: &'b Lineage<'a>,
     is_copy: bool,
 }
 
@@ -92,7 +92,7 @@ impl<'a> Planner<'a, '_> {
         }
 
         // After an earlier restore or a move, another resource has taken the place of the saved one.
-        let in_use = same.filter(|it| !self.users_of(it).is_empty() && !self.belongs_to_undeleted_twin(it));
+        let in_use = same.filter(|it| !self.users_of(it).is_empty() && !self.belongs_to_undeleted_original(it));
         for resource in in_use.map_or_else(|| self.successors_of(saved), |it| vec![it]) {
             let outside = self.users_of(resource).into_iter().filter(|id| !self.is_restored(id));
             let users: Vec<_> = outside.map(|id| self.live.app(id).map_or(id, |it| &it.app.name)).collect();
@@ -120,7 +120,7 @@ impl<'a> Planner<'a, '_> {
 
     /// Whether a restored app would gain a resource that the apps of another team use. It gets a copy of the saved data instead.
     fn would_cross_teams(&self, saved: &Resource, resource: &Resource) -> bool {
-        let holders = self.restored.iter().filter(|app| app.saved.role_of(&saved.id).is_some());
+        let holders = self.holders_of(&saved.id);
         let mut gaining = holders.filter(|app| app.existing().is_none_or(|it| !resource.apps.contains(&it.app.id)));
         gaining.any(|app| {
             let team = app.existing().map_or(&app.team, |it| &it.team);
@@ -132,23 +132,22 @@ impl<'a> Planner<'a, '_> {
         self.restored.iter().filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
     }
 
-    /// Whether a saved resource went with an earlier self of a restored app: one that was deleted, replaced by a restore, and
-    /// then undeleted under another name. The two apps have never shared the resource, so the restored one must not get it.
-    fn belongs_to_undeleted_twin(&self, resource: &'a Resource) -> bool {
+    /// Whether a saved resource came back with an app that was deleted, replaced by a restore, and then undeleted under another
+    /// name. The restored apps must not get that resource, unless one of them shares it.
+    fn belongs_to_undeleted_original(&self, resource: &'a Resource) -> bool {
         let users = self.users_of(resource);
-        if users.iter().any(|id| self.is_restored(id)) {
-            return false;
-        }
-
-        let holders = self.restored.iter().filter(|app| app.saved.role_of(&resource.id).is_some());
-        let mut own_ids = holders.flat_map(|app| self.ids.of_app(&app.saved.app.id));
-        own_ids.any(|id| users.contains(&id.as_str()))
+        let is_shared = users.iter().any(|id| self.gets_back(id, &resource.id));
+        !is_shared && users.iter().any(|id| self.lineage.is_set_aside(id))
     }
 
     /// Whether the app is restored, and had this resource in the backup.
     fn gets_back(&self, app_id: &str, saved_id: &str) -> bool {
-        let holders = self.restored.iter().filter(|app| app.saved.role_of(saved_id).is_some());
-        holders.filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
+        self.holders_of(saved_id).filter_map(|app| app.existing()).any(|it| it.app.id == app_id)
+    }
+
+    /// Returns the restored apps that had this resource in the backup.
+    fn holders_of(&self, saved_id: &str) -> impl Iterator<Item = &AppPlan<'a>> {
+        self.restored.iter().copied().filter(move |app| app.saved.role_of(saved_id).is_some())
     }
 
     /// Returns the ids of the apps that have a resource for more than keeping it.

@@ -11,6 +11,8 @@ use super::*;
 /// The backup has the app `shop` of the team `web`, with the id 1 and the database `db`. The cluster has only the teams.
 struct Case {
     saved: Vec<SavedApp>,
+    /// The names of the backup's apps that `--app` leaves out, by their ids.
+    left_out: BTreeMap<String, String>,
     saved_teams: BTreeMap<String, String>,
     live: LiveCluster,
     is_copy: bool,
@@ -41,7 +43,7 @@ impl Case {
     fn new(change: Change) -> Self {
         let saved_teams = teams(&[("default", "d"), ("web", "w"), ("other", "o")]);
         let live = LiveCluster { teams: saved_teams.clone(), ..LiveCluster::default() };
-        let mut case = Self { saved: Vec::new(), saved_teams, live, is_copy: false };
+        let mut case = Self { saved: Vec::new(), left_out: BTreeMap::new(), saved_teams, live, is_copy: false };
         case.save("1", "shop", &[main("db")]);
         change(&mut case);
         case
@@ -118,7 +120,8 @@ impl Case {
     }
 
     fn with_plan<T>(&self, read: impl FnOnce(&Plan<'_>) -> T) -> T {
-        let names = self.saved.iter().map(|it| (it.app.id.clone(), it.app.name.clone())).collect();
+        let mut names = self.left_out.clone();
+        names.extend(self.saved.iter().map(|it| (it.app.id.clone(), it.app.name.clone())));
         let backup = Backup { apps: &self.saved, names: &names, teams: &self.saved_teams, is_copy: self.is_copy };
         read(&Plan::new(&backup, &self.live, &ids()))
     }
@@ -166,6 +169,24 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
             "deleted, while the app that an earlier restore made of it is in the backup too",
             |it| it.add(&ids().of_app("1")[1], "store", "web", &[]).save(&ids().of_app("1")[1], "store", &[]),
             "new in web",
+        ),
+        (
+            "restored and renamed, and the original undeleted",
+            |it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "store", "web", &[]),
+            "refused: it may be any of the apps old, store.",
+        ),
+        (
+            "deleted, while the app that an earlier restore made of it is in the backup too, and was restored again",
+            |it| it.add(&ids().of_app("1")[2], "store", "web", &[]).save(&ids().of_app("1")[1], "store", &[]),
+            "new in web",
+        ),
+        (
+            "restored again from an older backup, while the undeleted original is in this backup too",
+            |it| {
+                it.saved[0].app.id = ids().of_app("1").remove(1);
+                it.add(&ids().of_app("1")[2], "shop", "web", &[]).save("1", "old", &[]);
+            },
+            "replaces shop",
         ),
         (
             "name taken by another saved app",
@@ -262,6 +283,21 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
             "undeleted, and shared by the undeleted app",
             |it| _ = it.restored_beside_undeleted(&[main("next")]).newer(&[main("db")]),
             "LoadBeside",
+        ),
+        (
+            "undeleted, and shared with another app of the backup",
+            |it| it.restored_beside_undeleted(&[main("next")]).newer(&[main("db")]).save("7", "newer", &[]),
+            "LoadBeside",
+        ),
+        (
+            "undeleted with another app that shared it, which is outside the restore",
+            |it| {
+                it.left_out.insert("2".to_owned(), "blog".to_owned());
+                it.add("2", "old", "web", &[main("db")]);
+                it.add(&ids().of_app("2")[1], "blog", "web", &[main("next")]);
+                it.add(&ids().of_app("1")[1], "shop", "web", &[main("next")]);
+            },
+            "next stays for blog",
         ),
         ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
         (

@@ -1,0 +1,68 @@
+//! Finds the apps of the cluster that stem from the apps of a backup, by their ids.
+//!
+//! Usually that is one app: the original, or the app that an earlier restore made after the original was deleted. Both exist
+//! once the original is undeleted under another name. If the backup has both too, each is an app of its own. Otherwise the
+//! saved name decides, and the other one is set aside.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::Ids;
+use crate::survey::{LiveApp, LiveCluster};
+
+pub(super) struct Lineage<'a> {
+    /// The ids that the apps of the backup may have in the cluster.
+    possible_ids: BTreeSet<String>,
+    /// The apps that may be a saved app, by its id in the backup. More than one means that none has the saved name.
+    candidates: BTreeMap<&'a str, Vec<&'a LiveApp>>,
+    /// The ids of the apps that stem from a saved app, beside another one that has the saved name.
+    set_aside: BTreeSet<&'a str>,
+}
+
+impl<'a> Lineage<'a> {
+    /// `saved_names` has the names of all apps in the backup by their ids, also of those outside the restore.
+    pub(super) fn new(saved_names: &'a BTreeMap<String, String>, live: &'a LiveCluster, ids: &Ids) -> Self {
+        let user_apps = live.apps.iter().filter(|it| !it.app.is_system());
+        let live_by_id: BTreeMap<_, _> = user_apps.map(|it| (&it.app.id, it)).collect();
+
+        let mut lineage =
+            Self { possible_ids: BTreeSet::new(), candidates: BTreeMap::new(), set_aside: BTreeSet::new() };
+        for (saved_id, saved_name) in saved_names {
+            let own_ids = ids.of_app(saved_id);
+            let saved_successors: Vec<_> = own_ids[1..].iter().filter_map(|id| saved_names.get_key_value(id)).collect();
+            let is_saved_successor = |it: &LiveApp| {
+                let mut successors = saved_successors.iter();
+                it.app.id != *saved_id && successors.any(|(id, name)| it.app.id == **id || it.app.name == **name)
+            };
+            let found = own_ids.iter().filter_map(|id| live_by_id.get(id).copied());
+            let mut candidates: Vec<_> = found.filter(|it| !is_saved_successor(it)).collect();
+
+            if candidates.iter().any(|it| it.app.name == *saved_name) {
+                let others = candidates.extract_if(.., |it| it.app.name != *saved_name);
+                lineage.set_aside.extend(others.map(|it| it.app.id.as_str()));
+            }
+            lineage.candidates.insert(saved_id, candidates);
+            lineage.possible_ids.extend(own_ids);
+        }
+        lineage
+    }
+
+    /// Returns the apps that may be the saved app with this id.
+    pub(super) fn candidates(&self, saved_id: &str) -> &[&'a LiveApp] {
+        self.candidates.get(saved_id).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether an app of the backup may have this id in the cluster. The app need not exist.
+    pub(super) fn is_possible_id(&self, id: &str) -> bool {
+        self.possible_ids.contains(id)
+    }
+
+    /// Whether this app of the cluster stems from an app of the backup.
+    pub(super) fn has(&self, app_id: &str) -> bool {
+        self.is_set_aside(app_id) || self.candidates.values().flatten().any(|it| it.app.id == app_id)
+    }
+
+    /// Whether this app stems from a saved app whose place another one has, as an undeleted original does.
+    pub(super) fn is_set_aside(&self, app_id: &str) -> bool {
+        self.set_aside.contains(app_id)
+    }
+}
