@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use nix::errno::Errno;
@@ -12,7 +13,7 @@ use rtnetlink::packet_route::link::{InfoData, InfoKind, LinkAttribute, LinkFlags
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol, RouteScope};
 use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{Handle, LinkGetRequest, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
 use crate::{Ipv4Net, MacAddr};
@@ -48,10 +49,6 @@ impl KernelError {
         matches!(self.errno(), Some(Errno::ENODEV | Errno::ENOENT | Errno::ESRCH | Errno::EADDRNOTAVAIL))
     }
 
-    fn is_busy(&self) -> bool {
-        self.errno() == Some(Errno::EBUSY)
-    }
-
     pub(crate) fn is_unsupported(&self) -> bool {
         self.errno() == Some(Errno::EOPNOTSUPP)
     }
@@ -63,16 +60,18 @@ impl KernelError {
 
 /// Maximum number of attempts at an interrupted dump.
 const MAX_DUMP_ATTEMPTS: u32 = 100;
-/// The kernel drops the answers that do not fit into the socket's buffer, and their requests then wait for ever. The usual
-/// buffer of 208 KiB holds the descriptions of about fifty interfaces.
-const MAX_OPEN_LINK_REQUESTS: usize = 16;
+/// The kernel drops the answers that do not fit into the socket's buffer, which usually has 208 KiB. The description of an
+/// interface takes a few KiB of it.
+const MAX_OPEN_REQUESTS: usize = 16;
+/// The kernel answers at once, so only a dropped answer takes this long. Without a limit, it would keep its permit for ever.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A netlink socket in one network namespace. Works from any thread.
 pub(crate) struct Netlink {
     pub(crate) handle: Handle,
     connection: AbortHandle,
-    /// Only requests about interfaces need this limit, because each job that starts or stops makes some.
-    link_requests: Semaphore,
+    open_requests: Semaphore,
+    answer_timeout: Duration,
 }
 
 impl Drop for Netlink {
@@ -139,20 +138,12 @@ pub(crate) fn change(index: u32) -> LinkMessageBuilder<LinkUnspec> {
     LinkUnspec::new_with_ifindex(index)
 }
 
-/// Collects a netlink dump. Repeats it if the objects have changed meanwhile, which the kernel reports by a flag or by EBUSY.
-pub(crate) async fn dump<T, L: Stream<Item = Result<T, rtnetlink::Error>>>(
-    what: &str,
-    list: impl Fn() -> L,
-) -> Result<Vec<T>, KernelError> {
-    let mut attempts = 1;
-    loop {
-        let readable = list().filter(|item| ready(!item.as_ref().is_err_and(is_unreadable_object)));
-        let result: Result<Vec<T>, _> = readable.try_collect().await;
-        let is_incomplete = matches!(result, Err(rtnetlink::Error::IncompleteDump));
-        match result.map_err(|err| KernelError::from_netlink(format!("list {what}"), err)) {
-            Err(err) if (is_incomplete || err.is_busy()) && attempts < MAX_DUMP_ATTEMPTS => attempts += 1,
-            result => return result,
-        }
+/// Whether the objects have changed during a dump, or another dump was using the socket.
+fn is_interrupted_dump(err: &rtnetlink::Error) -> bool {
+    match err {
+        rtnetlink::Error::IncompleteDump => true,
+        rtnetlink::Error::NetlinkError(message) => message.to_io().raw_os_error() == Some(Errno::EBUSY as i32),
+        _ => false,
     }
 }
 
@@ -166,19 +157,62 @@ impl Netlink {
     pub(crate) fn open() -> Result<Self, KernelError> {
         let (connection, handle, _) =
             rtnetlink::new_connection().map_err(|err| KernelError::new("open a netlink socket", err))?;
-        let link_requests = Semaphore::new(MAX_OPEN_LINK_REQUESTS);
-        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle(), link_requests })
+        let open_requests = Semaphore::new(MAX_OPEN_REQUESTS);
+        let connection = tokio::spawn(connection).abort_handle();
+        Ok(Self { handle, connection, open_requests, answer_timeout: ANSWER_TIMEOUT })
     }
 
-    /// Waits until the socket has room for another answer. The semaphore is never closed, so there is always a permit.
-    async fn reserve_answer(&self) -> Option<SemaphorePermit<'_>> {
-        self.link_requests.acquire().await.ok()
+    /// Sends a request once the socket has room for its answer, and waits for that answer. All requests go through here.
+    ///
+    /// `request` must not send anything before it is polled. `attempt` describes it in an error.
+    pub(crate) async fn ask<T>(
+        &self,
+        attempt: impl Into<String>,
+        request: impl Future<Output = Result<T, rtnetlink::Error>>,
+    ) -> Result<T, KernelError> {
+        // The semaphore is never closed, so there is always a permit.
+        let _permit = self.open_requests.acquire().await;
+
+        match tokio::time::timeout(self.answer_timeout, request).await {
+            Ok(answer) => answer.map_err(|err| KernelError::from_netlink(attempt, err)),
+            Err(_) => Err(KernelError::new(attempt, Errno::ETIMEDOUT)),
+        }
+    }
+
+    /// Like [`Self::ask`], for a request that deletes an object. Succeeds if the object does not exist.
+    pub(crate) async fn ask_to_delete(
+        &self,
+        attempt: impl Into<String>,
+        request: impl Future<Output = Result<(), rtnetlink::Error>>,
+    ) -> Result<(), KernelError> {
+        match self.ask(attempt, request).await {
+            Err(err) if err.is_not_found() => Ok(()),
+            deleted => deleted,
+        }
+    }
+
+    /// Collects a dump. Repeats it if the objects have changed meanwhile, which the kernel reports by a flag or by EBUSY.
+    pub(crate) async fn dump<T, L: Stream<Item = Result<T, rtnetlink::Error>>>(
+        &self,
+        what: &str,
+        list: impl Fn() -> L,
+    ) -> Result<Vec<T>, KernelError> {
+        let collect = async {
+            let mut attempts = 1;
+            loop {
+                let readable = list().filter(|item| ready(!item.as_ref().is_err_and(is_unreadable_object)));
+                match readable.try_collect().await {
+                    Err(err) if is_interrupted_dump(&err) && attempts < MAX_DUMP_ATTEMPTS => attempts += 1,
+                    result => return result,
+                }
+            }
+        };
+        self.ask(format!("list {what}"), collect).await
     }
 
     /// All interfaces.
     pub(crate) async fn links(&self) -> Result<Vec<Link>, KernelError> {
-        let _room = self.reserve_answer().await;
-        let links = dump("interfaces", || self.handle.link().dump().execute()).await?;
+        let links = self.dump("interfaces", || self.handle.link().dump().execute()).await?;
         Ok(links.into_iter().map(Link::from).collect())
     }
 
@@ -191,34 +225,24 @@ impl Netlink {
     }
 
     async fn find_link(&self, request: LinkGetRequest, name: &str) -> Result<Option<Link>, KernelError> {
-        let _room = self.reserve_answer().await;
-        let found = request.execute().try_next().await;
-        match found.map_err(|err| KernelError::from_netlink(format!("look up interface {name}"), err)) {
+        let first = async { request.execute().try_next().await };
+        match self.ask(format!("look up interface {name}"), first).await {
             Err(err) if err.is_not_found() => Ok(None),
             found => Ok(found?.map(Link::from)),
         }
     }
 
     pub(crate) async fn add_link(&self, what: &str, message: LinkMessage) -> Result<(), KernelError> {
-        let _room = self.reserve_answer().await;
-        let added = self.handle.link().add(message).execute().await;
-        added.map_err(|err| KernelError::from_netlink(format!("create {what}"), err))
+        self.ask(format!("create {what}"), self.handle.link().add(message).execute()).await
     }
 
     pub(crate) async fn set_link(&self, what: &str, message: LinkMessage) -> Result<(), KernelError> {
-        let _room = self.reserve_answer().await;
-        let set = self.handle.link().set(message).execute().await;
-        set.map_err(|err| KernelError::from_netlink(format!("change {what}"), err))
+        self.ask(format!("change {what}"), self.handle.link().set(message).execute()).await
     }
 
     /// Succeeds if the interface does not exist.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), KernelError> {
-        let _room = self.reserve_answer().await;
-        let deleted = self.handle.link().del_ifindex(index).execute().await;
-        match deleted.map_err(|err| KernelError::from_netlink(format!("delete interface {index}"), err)) {
-            Err(err) if !err.is_not_found() => Err(err),
-            _ => Ok(()),
-        }
+        self.ask_to_delete(format!("delete interface {index}"), self.handle.link().del_ifindex(index).execute()).await
     }
 
     /// The IPv4 addresses of one interface, or of all.
@@ -226,7 +250,7 @@ impl Netlink {
         &self,
         index: Option<u32>,
     ) -> Result<Vec<(Ipv4Addr, u8, AddressMessage)>, KernelError> {
-        let all = dump("addresses", || self.handle.address().dump().execute()).await?;
+        let all = self.dump("addresses", || self.handle.address().dump().execute()).await?;
         let of_interface = all.into_iter().filter(|message| index.is_none_or(|index| message.header.index == index));
         Ok(of_interface
             .filter_map(|message| {
@@ -240,8 +264,8 @@ impl Netlink {
     }
 
     pub(crate) async fn add_address(&self, index: u32, address: Ipv4Addr, len: u8) -> Result<(), KernelError> {
-        let added = self.handle.address().replace_ip(index, IpAddr::V4(address), len).execute().await;
-        added.map_err(|err| KernelError::from_netlink(format!("add address {address}/{len}"), err))
+        let request = self.handle.address().replace_ip(index, IpAddr::V4(address), len);
+        self.ask(format!("add address {address}/{len}"), request.execute()).await
     }
 
     /// Adds the missing IPv4 addresses to an interface and removes all others. Returns whether anything changed.
@@ -256,12 +280,9 @@ impl Netlink {
         }
         for (actual, actual_len, message) in current {
             if !desired.contains(&(actual, actual_len)) {
-                let removed = self.handle.address().del(message).execute().await;
-                let attempt = || format!("remove address {actual}/{actual_len} from {}", link.name);
-                match removed.map_err(|err| KernelError::from_netlink(attempt(), err)) {
-                    Err(err) if !err.is_not_found() => return Err(err),
-                    _ => changed = true,
-                }
+                let attempt = format!("remove address {actual}/{actual_len} from {}", link.name);
+                self.ask_to_delete(attempt, self.handle.address().del(message).execute()).await?;
+                changed = true;
             }
         }
         Ok(changed)
@@ -270,28 +291,22 @@ impl Netlink {
     /// Returns the IPv4 routes of a table, except those that the kernel created itself.
     pub(crate) async fn routes(&self, table: u8) -> Result<Vec<RouteMessage>, KernelError> {
         let mut routes =
-            dump("routes", || self.handle.route().dump().match_family(AddressFamily::Inet).execute()).await?;
+            self.dump("routes", || self.handle.route().dump().match_family(AddressFamily::Inet).execute()).await?;
         routes.retain(|route| route.header.protocol != RouteProtocol::Kernel && route.header.table == table);
         Ok(routes)
     }
 
     pub(crate) async fn add_route(&self, message: RouteMessage, to: Ipv4Net) -> Result<(), KernelError> {
-        let added = self.handle.route().replace(message).execute().await;
-        added.map_err(|err| KernelError::from_netlink(format!("route {to}"), err))
+        self.ask(format!("route {to}"), self.handle.route().replace(message).execute()).await
     }
 
     pub(crate) async fn add_gateway_route(&self, message: RouteMessage) -> Result<(), KernelError> {
-        let added = self.handle.route().replace(message).execute().await;
-        added.map_err(|err| KernelError::from_netlink("set the route through the gateway", err))
+        self.ask("set the route through the gateway", self.handle.route().replace(message).execute()).await
     }
 
     /// Succeeds if the route does not exist.
     pub(crate) async fn delete_route(&self, message: RouteMessage) -> Result<(), KernelError> {
-        let deleted = self.handle.route().del(message).execute().await;
-        match deleted.map_err(|err| KernelError::from_netlink("delete a route", err)) {
-            Err(err) if !err.is_not_found() => Err(err),
-            _ => Ok(()),
-        }
+        self.ask_to_delete("delete a route", self.handle.route().del(message).execute()).await
     }
 }
 
@@ -304,6 +319,23 @@ pub(crate) fn gateway_route(destination: Option<Ipv4Net>, gateway: Ipv4Addr, ind
     route.scope(RouteScope::Universe).build()
 }
 
-pub(crate) fn netlink_error(attempt: impl Into<String>, err: rtnetlink::Error) -> KernelError {
-    KernelError::from_netlink(attempt, err)
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lost_answers_fail_their_requests_and_do_not_block_later_ones() {
+        let mut netlink = Netlink::open().unwrap();
+        netlink.answer_timeout = Duration::from_millis(1);
+
+        let lose_answer = |_| netlink.ask::<()>("wait", std::future::pending());
+        for result in join_all((0..MAX_OPEN_REQUESTS).map(lose_answer)).await {
+            assert_eq!(result.unwrap_err().errno(), Some(Errno::ETIMEDOUT));
+        }
+
+        netlink.answer_timeout = ANSWER_TIMEOUT;
+        assert_eq!(netlink.link_at(1).await.unwrap().unwrap().name, "lo");
+    }
 }

@@ -13,7 +13,7 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::{LinkVxlan, NeighbourMessageBuilder};
 
 use crate::bridge::missing;
-use crate::kernel::{Link, Netlink, change, dump, netlink_error};
+use crate::kernel::{Link, Netlink, change};
 use crate::lease::Peer;
 use crate::routes::{self, Route};
 use crate::{Config, KernelError, Lease, MacAddr, proc_sys, tunnel};
@@ -172,8 +172,8 @@ async fn apply_forwarding(
             .flags(NeighbourFlags::Own)
             .state(NeighbourState::Permanent)
             .destination(IpAddr::V4(*destination));
-        let replaced = netlink.handle.neighbour().replace(entry.build()).execute().await;
-        replaced.map_err(|err| netlink_error(format!("forward {mac} to host {destination}"), err))?;
+        let request = netlink.handle.neighbour().replace(entry.build());
+        netlink.ask(format!("forward {mac} to host {destination}"), request.execute()).await?;
         changes += 1;
     }
     Ok(changes)
@@ -204,8 +204,8 @@ async fn apply_neighbours(
             .destination(IpAddr::V4(*address))
             .link_layer_address(&mac.0)
             .state(NeighbourState::Permanent);
-        let replaced = netlink.handle.neighbour().replace(entry.build()).execute().await;
-        replaced.map_err(|err| netlink_error(format!("make {address} the neighbour {mac}"), err))?;
+        let request = netlink.handle.neighbour().replace(entry.build());
+        netlink.ask(format!("make {address} the neighbour {mac}"), request.execute()).await?;
         changes += 1;
     }
     Ok(changes)
@@ -217,19 +217,13 @@ async fn entries(
     family: AddressFamily,
 ) -> Result<Vec<NeighbourMessage>, KernelError> {
     let list = || netlink.handle.neighbour().dump().match_family(family).execute();
-    let mut entries = dump("neighbours", list).await?;
+    let mut entries = netlink.dump("neighbours", list).await?;
     entries.retain(|entry| entry.header.ifindex == device.index);
     Ok(entries)
 }
 
 async fn delete_entry(netlink: &Netlink, entry: NeighbourMessage) -> Result<(), KernelError> {
-    match netlink.handle.neighbour().del(entry).execute().await {
-        Ok(()) => Ok(()),
-        Err(err) => match netlink_error("delete a neighbour", err) {
-            err if err.is_not_found() => Ok(()),
-            err => Err(err),
-        },
-    }
+    netlink.ask_to_delete("delete a neighbour", netlink.handle.neighbour().del(entry).execute()).await
 }
 
 fn hardware_address(entry: &NeighbourMessage) -> Option<MacAddr> {

@@ -6,7 +6,7 @@ use rtnetlink::packet_route::{AddressFamily, IpProtocol};
 
 use super::JOIN_SOURCE_PORT;
 use crate::KernelError;
-use crate::kernel::{Netlink, dump, netlink_error};
+use crate::kernel::Netlink;
 
 /// Has a route to the address of each other host.
 pub(super) const TABLE: u8 = 111;
@@ -62,20 +62,15 @@ pub(super) async fn remove(netlink: &Netlink) -> Result<(), KernelError> {
 }
 
 async fn replace(netlink: &Netlink, desired: Vec<Rule>) -> Result<(), KernelError> {
-    let mut existing =
-        dump("routing rules", || netlink.handle.rule().dump().match_family(AddressFamily::Inet).execute()).await?;
+    let list = || netlink.handle.rule().dump().match_family(AddressFamily::Inet).execute();
+    let mut existing = netlink.dump("routing rules", list).await?;
     existing.retain(is_ours);
+
     for rule in desired.iter().filter(|rule| !existing.iter().any(|message| rule.matches(message))) {
-        netlink
-            .handle
-            .rule()
-            .add(rule.message())
-            .execute()
-            .await
-            .map_err(|err| netlink_error("add a routing rule", err))?;
+        netlink.ask("add a routing rule", netlink.handle.rule().add(rule.message()).execute()).await?;
     }
     for stale in existing.into_iter().filter(|message| !desired.iter().any(|rule| rule.matches(message))) {
-        netlink.handle.rule().del(stale).execute().await.map_err(|err| netlink_error("delete a routing rule", err))?;
+        netlink.ask_to_delete("delete a routing rule", netlink.handle.rule().del(stale).execute()).await?;
     }
     Ok(())
 }
