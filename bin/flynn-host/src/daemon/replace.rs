@@ -4,7 +4,7 @@
 //! one byte to signal that all files are closed. The new process replies with one byte once it serves. After any
 //! failure, [`lifecycle`](super::lifecycle) restarts this node with the same sockets.
 
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command as Process};
@@ -101,13 +101,21 @@ impl Successor {
         greeting.extend_from_slice(b"{}\n");
         self.control.write_all(&greeting).map_err(|err| format!("the new daemon does not listen: {err}"))?;
         self.control.set_read_timeout(Some(TAKEOVER_TIMEOUT)).map_err(|err| err.to_string())?;
-        let mut response = [0];
-        match self.control.read(&mut response) {
-            Ok(0) => Err("the new daemon ended before it served".to_owned()),
-            Ok(_) if response == [SERVING] => Ok(()),
-            Ok(_) => Err(format!("the new daemon answered {response:?} instead of [{SERVING}]")),
-            Err(err) => Err(format!("the new daemon does not serve within {} s: {err}", TAKEOVER_TIMEOUT.as_secs())),
+        wait_until_serving(&self.control)
+    }
+}
+
+/// Waits, in the old daemon, for the new one's answer.
+fn wait_until_serving(mut control: &UnixStream) -> Result<(), String> {
+    // Any signal interrupts a read that has a time limit, also the end of a child process. `read_exact` then reads again.
+    let mut response = [0];
+    match control.read_exact(&mut response) {
+        Ok(()) if response == [SERVING] => Ok(()),
+        Ok(()) => Err(format!("the new daemon answered {response:?} instead of [{SERVING}]")),
+        Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => {
+            Err("the new daemon ended before it served".to_owned())
         }
+        Err(err) => Err(format!("the new daemon does not serve within {} s: {err}", TAKEOVER_TIMEOUT.as_secs())),
     }
 }
 
@@ -125,7 +133,39 @@ pub(super) async fn wait_for_predecessor(control: &Arc<UnixStream>) -> anyhow::R
 }
 
 /// Notifies the old daemon that this one serves.
-pub(super) fn notify_serving(control: &UnixStream) -> std::io::Result<()> {
+pub(super) fn notify_serving(control: &UnixStream) -> io::Result<()> {
     let mut control = control;
     control.write_all(&[SERVING])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::thread::JoinHandleExt as _;
+
+    use nix::sys::pthread::pthread_kill;
+    use nix::sys::signal::Signal;
+    use tokio::signal::unix::{SignalKind, signal};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_child_process_that_ends_during_an_update_does_not_fail_it() {
+        let mut signals = signal(SignalKind::child()).unwrap();
+        let (old, new) = UnixStream::pair().unwrap();
+        old.set_read_timeout(Some(TAKEOVER_TIMEOUT)).unwrap();
+        let waiting = std::thread::spawn(move || wait_until_serving(&old));
+
+        // The first signals may arrive before the thread has begun to read.
+        for _ in 0..1000 {
+            pthread_kill(waiting.as_pthread_t(), Signal::SIGCHLD).unwrap();
+            let handled = tokio::time::timeout(Duration::from_secs(1), signals.recv()).await;
+            if handled.is_err() {
+                break;
+            }
+        }
+
+        let notified = notify_serving(&new);
+        assert_eq!(waiting.join().unwrap(), Ok(()));
+        notified.unwrap();
+    }
 }

@@ -84,6 +84,7 @@ fn send_request(stream: &mut TcpStream, rest: &str) -> Result<bool, String> {
         match stream.read(&mut buffer) {
             Ok(0) => return Err(format!("closed after {} bytes", text.len())),
             Ok(count) => text.extend_from_slice(&buffer[..count]),
+            Err(err) if err.kind() == std::io::ErrorKind::Interrupted => {}
             Err(err) => return Err(format!("receive after {} bytes: {err}", text.len())),
         }
     }

@@ -268,7 +268,11 @@ pub(crate) fn ping(client: &UdpSocket, to: SocketAddr, message: &[u8]) -> Option
     client.send_to(message, to).ok()?;
     let mut buffer = [0; 2048];
     loop {
-        let len = client.recv(&mut buffer).ok()?;
+        let len = match client.recv(&mut buffer) {
+            // The end of a program that another thread has started interrupts a read that has a time limit.
+            Err(err) if err.kind() == std::io::ErrorKind::Interrupted => continue,
+            received => received.ok()?,
+        };
         let mut parts = buffer[..len].splitn(2, |byte| *byte == b'|');
         let (source, echoed) = (parts.next()?, parts.next()?);
         if message.starts_with(echoed) {
