@@ -17,3 +17,16 @@ pub(crate) fn read_from(input: impl Read) -> io::Result<String> {
     }
     flynn_text::decode(&bytes).map_err(io::Error::other)
 }
+
+/// Reads certificates or a key.
+pub(crate) fn read_pem(path: &str) -> io::Result<String> {
+    read_pem_from(std::fs::File::open(path)?)
+}
+
+/// Binary input is most likely in the format DER or PKCS #12, which saving it as UTF-8 would only damage.
+pub(crate) fn read_pem_from(input: impl Read) -> io::Result<String> {
+    read_from(input).map_err(|err| match err.downcast::<flynn_text::NotText>() {
+        Ok(_) => io::Error::other("it is not in the PEM format: convert it with `openssl x509`, `pkey` or `pkcs12`"),
+        Err(other) => other,
+    })
+}

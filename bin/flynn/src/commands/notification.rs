@@ -95,7 +95,7 @@ async fn configure(controller: &Client, arguments: &Arguments) -> Result<(), Fai
     }
     if let Some(path) = arguments.value("--smtp-ca-cert") {
         new.smtp_ca_certificate =
-            text_file::read(path).map_err(|err| Failure::new(format!("cannot read {path}: {err}")))?;
+            text_file::read_pem(path).map_err(|err| Failure::new(format!("cannot read {path}: {err}")))?;
     }
     if let Some(networks) = arguments.value("--allow-networks") {
         new.allowed_networks = items(networks).map(str::to_owned).collect();

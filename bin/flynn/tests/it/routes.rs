@@ -149,8 +149,11 @@ async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
     assert!(locked.status == 1 && locked.stderr.contains("has a passphrase"), "{locked:?}");
 
     std::fs::write(rig.home.work.join("binary.der"), params.self_signed(&key).unwrap().der()).unwrap();
-    let binary = run_route(&rig, "update tls.org -c binary.der -k key.pem").await;
-    assert!(binary.status == 1 && binary.stderr.contains("not in the PEM format"), "{binary:?}");
+    for line in ["-a shop route update tls.org -c binary.der -k key.pem", "cluster build-env set --ca-cert binary.der"]
+    {
+        let binary = rig.home.flynn(&line.split(' ').collect::<Vec<_>>()).await;
+        assert!(binary.status == 1 && binary.stderr.contains("not in the PEM format"), "{line}: {binary:?}");
+    }
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ fn settings(arguments: &Arguments) -> Result<Vec<(String, Option<String>)>, Fail
         settings.push((name.to_owned(), value.to_owned()));
     }
     if let Some(path) = arguments.value("--ca-cert") {
-        let text = text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
+        let text = text_file::read_pem(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
         settings.push((CA_CERTIFICATE.to_owned(), text));
     }
     settings.into_iter().map(|(name, value)| check(&name, &value).map(|()| (name, Some(value)))).collect()

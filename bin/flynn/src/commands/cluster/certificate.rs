@@ -67,7 +67,7 @@ fn choose(arguments: &Arguments, domain: &str) -> Result<TlsCert, Failure> {
         return flynn_certificate::issue(&names).map_err(failed);
     };
     check_names(&cert, domain)?;
-    let read = |path| text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")));
+    let read = |path| text_file::read_pem(path).map_err(|err| Failure::new(format!("{path}: {err}")));
     let ca_cert = arguments.value("--ca-cert").map(read).transpose()?.unwrap_or_default();
     Ok(TlsCert { ca_cert, pin: flynn_certificate::pin(&cert).map_err(failed)?, cert, key })
 }

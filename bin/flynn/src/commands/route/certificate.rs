@@ -30,13 +30,14 @@ pub(in crate::commands) fn read_files(
         _ => return Err(Failure::new("Both the TLS certificate AND private key need to be specified")),
     };
     let input = if [certificate, key].contains(&"-") {
-        text_file::read_from(io::stdin()).map_err(|err| Failure::new(format!("Failed to read TLS cert: {err}")))?
+        text_file::read_pem_from(io::stdin()).map_err(|err| Failure::new(format!("Failed to read TLS cert: {err}")))?
     } else {
         String::new()
     };
     let part = |path: &str, kind: &str, what: &str| {
         if path != "-" {
-            return read_pem(path).map_err(|err| Failure::new(format!("Failed to read {what}: {path}: {err}")));
+            return text_file::read_pem(path)
+                .map_err(|err| Failure::new(format!("Failed to read {what}: {path}: {err}")));
         }
         let blocks = blocks(&input, kind);
         if blocks.is_empty() {
@@ -51,14 +52,6 @@ pub(in crate::commands) fn read_files(
         return Err(Failure::new("the TLS key has a passphrase: `openssl pkey -in FILE -out plain.pem` removes it"));
     }
     Ok(Some((certificate, key)))
-}
-
-/// A binary file is most likely in the format DER or PKCS #12, which saving it as UTF-8 would only damage.
-fn read_pem(path: &str) -> io::Result<String> {
-    text_file::read(path).map_err(|err| match err.downcast::<flynn_text::NotText>() {
-        Ok(_) => io::Error::other("it is not in the PEM format: convert it with `openssl x509`, `pkey` or `pkcs12`"),
-        Err(other) => other,
-    })
 }
 
 /// Warns of a certificate that browsers refuse. It is still used, because a proxy in front of the cluster may accept it.
