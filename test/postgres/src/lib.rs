@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use flynn_test_support::install::ensure_installed;
+use flynn_test_support::{timeout, wait};
 use nix::sys::statvfs::statvfs;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
@@ -99,6 +100,25 @@ impl Database {
     }
 }
 
+/// Makes a whole server read-only or writable, as a database peer does. Returns once its connections have the new setting.
+pub async fn set_read_only(server: &PgConnectOptions, is_read_only: bool) {
+    let value = if is_read_only { "on" } else { "off" };
+    let writable = server.clone().options([("default_transaction_read_only", "off")]);
+    let mut connection = PgConnection::connect_with(&writable).await.expect("connect to PostgreSQL");
+    let statement = format!("ALTER SYSTEM SET default_transaction_read_only = {value}");
+    connection.execute(AssertSqlSafe(statement)).await.expect("change the setting");
+    connection.execute("SELECT pg_reload_conf()").await.expect("reload the settings");
+
+    // That function only sends a signal. The server passes it on to the existing connections before it accepts another one.
+    let has_reloaded = async || {
+        let mut connection = PgConnection::connect_with(server).await.expect("connect to PostgreSQL");
+        let select = sqlx::query_scalar("SHOW default_transaction_read_only");
+        let setting: String = select.fetch_one(&mut connection).await.expect("read the setting");
+        if setting == value { Ok(()) } else { Err(setting) }
+    };
+    wait::until("the server reads its settings", timeout::seconds(30), has_reloaded).await;
+}
+
 struct Server {
     /// Where the socket is.
     dir: PathBuf,
@@ -130,7 +150,7 @@ impl Server {
 
     /// Waits until the server accepts connections.
     fn wait(&self) {
-        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(60);
+        let deadline = std::time::Instant::now() + timeout::seconds(60);
         let ready = |dir: &Path| std::fs::read_to_string(dir.join("data/postmaster.pid")).unwrap_or_default();
         while !ready(&self.dir).contains("ready") {
             let log = || std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
@@ -251,7 +271,7 @@ mod tests {
             .stdout(Stdio::null())
             .spawn()
             .expect("start this program");
-        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(60);
+        let deadline = std::time::Instant::now() + timeout::seconds(60);
         let wait = |done: &dyn Fn() -> bool, what: &str| {
             while !done() {
                 assert!(std::time::Instant::now() < deadline, "{what}");

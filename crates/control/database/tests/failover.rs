@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use flynn_database::{acquire, pool, wait_writable};
-use flynn_test_postgres::Database;
+use flynn_test_postgres::{Database, set_read_only};
 use futures_util::future::join_all;
 use socket2::{SockFilter, SockRef};
 use sqlx::postgres::PgConnectOptions;
@@ -13,36 +13,13 @@ use sqlx::{Connection as _, Executor as _};
 use tokio::net::{TcpListener, UnixStream};
 use tokio::sync::Mutex;
 
-/// Makes the whole server read-only or writable, as the database peer does.
-async fn read_only(database: &Database, on: bool) {
-    let options = database.options().options([("default_transaction_read_only", "off")]);
-    let mut connection = sqlx::PgConnection::connect_with(&options).await.expect("connect");
-    let statement = if on { "SET default_transaction_read_only = on" } else { "RESET default_transaction_read_only" };
-    let statement = format!("ALTER SYSTEM {statement}");
-    connection.execute(sqlx::AssertSqlSafe(statement)).await.expect("alter the system");
-    connection.execute("SELECT pg_reload_conf()").await.expect("reload");
-    // Checking a new connection is enough: the server signals the existing ones before it accepts another.
-    let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
-    let expected = if on { "on" } else { "off" };
-    while setting(database).await != expected {
-        assert!(Instant::now() < deadline, "the server does not read its settings");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
-async fn setting(database: &Database) -> String {
-    let mut connection = database.connect().await;
-    let shown = sqlx::query_scalar("SHOW default_transaction_read_only").fetch_one(&mut connection).await;
-    shown.expect("ask for the setting")
-}
-
 #[tokio::test]
 async fn a_connection_to_a_deposed_primary_is_not_given_out() {
     let database = Database::empty().await;
     let pool = pool(database.options(), "failover-test");
     let backend = "SELECT pg_backend_pid()";
     let before: i32 = sqlx::query_scalar(backend).fetch_one(&pool).await.expect("a writable server");
-    read_only(&database, true).await;
+    set_read_only(&database.options(), true).await;
     let waiting = tokio::spawn({
         let pool = pool.clone();
         async move {
@@ -60,7 +37,7 @@ async fn a_connection_to_a_deposed_primary_is_not_given_out() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(!waiting.is_finished(), "a connection that takes no writes was given out");
-    read_only(&database, false).await;
+    set_read_only(&database.options(), false).await;
     let after = waiting.await.expect("no panic");
     assert_ne!(before, after);
 }

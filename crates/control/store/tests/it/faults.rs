@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use axum::http::{Method, StatusCode};
 use flynn_controller::Mode;
 use flynn_test_controller::{Controller, Response};
-use flynn_test_postgres::{Database, DedicatedServer, Limits};
+use flynn_test_postgres::{Database, DedicatedServer, Limits, set_read_only};
 use flynn_types::controller::{App, Event};
 use flynn_types::error::ApiError;
 use serde_json::json;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
+use sqlx::{Connection as _, Executor as _};
 use tokio::net::{TcpListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -176,31 +176,11 @@ async fn running_out_of_connections_is_a_retryable_error() {
     assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
 
-/// Makes the whole server read-only or writable.
-async fn read_only(server: &DedicatedServer, on: bool) {
-    let options = server.options().options([("default_transaction_read_only", "off")]);
-    let mut sql = PgConnection::connect_with(&options).await.unwrap();
-    let value = if on { "on" } else { "off" };
-    let statement = format!("ALTER SYSTEM SET default_transaction_read_only = {value}");
-    sql.execute(AssertSqlSafe(statement)).await.unwrap();
-    sql.execute("SELECT pg_reload_conf()").await.unwrap();
-
-    // That function only sends a signal. The server passes it on to the existing connections before it accepts another one.
-    let has_reloaded = async || {
-        let mut sql = PgConnection::connect_with(&server.options()).await.unwrap();
-        let select = sqlx::query_scalar("SHOW default_transaction_read_only");
-        let setting: String = select.fetch_one(&mut sql).await.unwrap();
-        if setting == value { Ok(()) } else { Err(setting) }
-    };
-    let timeout = flynn_test_support::timeout::seconds(30);
-    flynn_test_support::wait::until("the server reads its settings", timeout, has_reloaded).await;
-}
-
 #[tokio::test]
 async fn a_read_only_server_causes_a_retryable_error() {
     let server = DedicatedServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
-    read_only(&server, true).await;
+    set_read_only(&server.options(), true).await;
     let responses = futures_util::future::join_all((0..5).map(|number| {
         let controller = &controller;
         async move { controller.post("/apps", &json!({ "name": format!("refused-{number}") })).await }
@@ -209,7 +189,7 @@ async fn a_read_only_server_causes_a_retryable_error() {
         assert_retryable(&response);
     }
 
-    read_only(&server, false).await;
+    set_read_only(&server.options(), false).await;
     wait_until_recovered(&controller, "last").await;
     assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
