@@ -104,7 +104,7 @@ impl<'a> Plan<'a> {
 
     /// Returns the id that a saved app has in the cluster, which is another one after its deletion and an earlier restore.
     pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> &'b str {
-        if let [same] = self.lineage.candidates(saved_id) { &same.app.id } else { saved_id }
+        self.lineage.descendants(saved_id).last().map_or(saved_id, |it| &it.app.id)
     }
 
     /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.
@@ -148,9 +148,10 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
 
 /// Returns `None` if no app of the cluster stems from the saved one.
 fn match_by_id<'a>(saved: &SavedApp, lineage: &Lineage<'a>) -> Option<Target<'a>> {
-    match lineage.candidates(&saved.app.id) {
+    match lineage.descendants(&saved.app.id) {
         [] => None,
         [same] => Some(Target::Existing(same)),
+        [.., named] if named.app.name == saved.app.name => Some(Target::Existing(named)),
         several => {
             let name = &saved.app.name;
             let names: Vec<_> = several.iter().map(|it| it.app.name.as_str()).collect();

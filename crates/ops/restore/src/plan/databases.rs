@@ -137,7 +137,7 @@ impl<'a> Planner<'a, '_> {
     fn belongs_to_undeleted_original(&self, resource: &'a Resource) -> bool {
         let users = self.users_of(resource);
         let is_shared = users.iter().any(|id| self.gets_back(id, &resource.id));
-        !is_shared && users.iter().any(|id| self.lineage.is_set_aside(id))
+        !is_shared && self.lineage.has_original_without_successor(&users)
     }
 
     /// Whether the app is restored, and had this resource in the backup.

@@ -2,7 +2,7 @@
 //!
 //! Usually that is one app: the original, or the app that an earlier restore made after the original was deleted. Both exist
 //! once the original is undeleted under another name. If the backup has both too, each is an app of its own. Otherwise the
-//! saved name decides, and the other one is set aside.
+//! one with the saved name has taken the place of the saved app.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,9 @@ use crate::survey::{LiveApp, LiveCluster};
 pub(super) struct Lineage<'a> {
     /// The ids that the apps of the backup may have in the cluster.
     possible_ids: BTreeSet<String>,
-    /// The apps that may be a saved app, by its id in the backup. More than one means that none has the saved name.
-    candidates: BTreeMap<&'a str, Vec<&'a LiveApp>>,
-    /// The ids of the apps that stem from a saved app, beside another one that has the saved name.
-    set_aside: BTreeSet<&'a str>,
+    /// The apps that stem from each saved app, by its id in the backup. The one that has taken its place comes last: the app
+    /// with the saved name, or else the one that was restored most recently.
+    descendants: BTreeMap<&'a str, Vec<&'a LiveApp>>,
 }
 
 impl<'a> Lineage<'a> {
@@ -24,8 +23,7 @@ impl<'a> Lineage<'a> {
         let user_apps = live.apps.iter().filter(|it| !it.app.is_system());
         let live_by_id: BTreeMap<_, _> = user_apps.map(|it| (&it.app.id, it)).collect();
 
-        let mut lineage =
-            Self { possible_ids: BTreeSet::new(), candidates: BTreeMap::new(), set_aside: BTreeSet::new() };
+        let mut lineage = Self { possible_ids: BTreeSet::new(), descendants: BTreeMap::new() };
         for (saved_id, saved_name) in saved_names {
             let own_ids = ids.of_app(saved_id);
             let saved_successors: Vec<_> = own_ids[1..].iter().filter_map(|id| saved_names.get_key_value(id)).collect();
@@ -33,22 +31,20 @@ impl<'a> Lineage<'a> {
                 let mut successors = saved_successors.iter();
                 it.app.id != *saved_id && successors.any(|(id, name)| it.app.id == **id || it.app.name == **name)
             };
-            let found = own_ids.iter().filter_map(|id| live_by_id.get(id).copied());
-            let mut candidates: Vec<_> = found.filter(|it| !is_saved_successor(it)).collect();
 
-            if candidates.iter().any(|it| it.app.name == *saved_name) {
-                let others = candidates.extract_if(.., |it| it.app.name != *saved_name);
-                lineage.set_aside.extend(others.map(|it| it.app.id.as_str()));
-            }
-            lineage.candidates.insert(saved_id, candidates);
+            let found = own_ids.iter().filter_map(|id| live_by_id.get(id).copied());
+            let mut descendants: Vec<_> = found.filter(|it| !is_saved_successor(it)).collect();
+            descendants.sort_by_key(|it| it.app.name == *saved_name);
+
+            lineage.descendants.insert(saved_id, descendants);
             lineage.possible_ids.extend(own_ids);
         }
         lineage
     }
 
-    /// Returns the apps that may be the saved app with this id.
-    pub(super) fn candidates(&self, saved_id: &str) -> &[&'a LiveApp] {
-        self.candidates.get(saved_id).map_or(&[], Vec::as_slice)
+    /// Returns the apps that stem from a saved app. The last one has taken its place.
+    pub(super) fn descendants(&self, saved_id: &str) -> &[&'a LiveApp] {
+        self.descendants.get(saved_id).map_or(&[], Vec::as_slice)
     }
 
     /// Whether an app of the backup may have this id in the cluster. The app need not exist.
@@ -58,11 +54,13 @@ impl<'a> Lineage<'a> {
 
     /// Whether this app of the cluster stems from an app of the backup.
     pub(super) fn has(&self, app_id: &str) -> bool {
-        self.is_set_aside(app_id) || self.candidates.values().flatten().any(|it| it.app.id == app_id)
+        self.descendants.values().flatten().any(|it| it.app.id == app_id)
     }
 
-    /// Whether this app stems from a saved app whose place another one has, as an undeleted original does.
-    pub(super) fn is_set_aside(&self, app_id: &str) -> bool {
-        self.set_aside.contains(app_id)
+    /// Whether these apps include an undeleted original, but not the app that has taken its place.
+    pub(super) fn has_original_without_successor(&self, app_ids: &[&str]) -> bool {
+        let is_included = |it: &&LiveApp| app_ids.contains(&it.app.id.as_str());
+        let mut families = self.descendants.values().filter_map(|apps| apps.split_last());
+        families.any(|(successor, originals)| originals.iter().any(is_included) && !is_included(successor))
     }
 }

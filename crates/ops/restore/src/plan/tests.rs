@@ -234,6 +234,9 @@ fn a_saved_link_leads_to_the_restored_app_and_not_to_its_undeleted_original() {
     let case = Case::new(|it| _ = it.restored_beside_undeleted(&[]));
     case.with_plan(|plan| assert_eq!(plan.present_id("1"), ids().of_app("1")[1]));
 
+    let renamed = Case::new(|it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "store", "web", &[]));
+    renamed.with_plan(|plan| assert_eq!(plan.present_id("1"), ids().of_app("1")[1]));
+
     let deleted = Case::new(|it| _ = it.namesake("web"));
     deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), "1"));
 }
@@ -298,6 +301,24 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
                 it.add(&ids().of_app("1")[1], "shop", "web", &[main("next")]);
             },
             "next stays for blog",
+        ),
+        (
+            "the same, after the restored one of the two was renamed",
+            |it| {
+                it.left_out.insert("2".to_owned(), "blog".to_owned());
+                it.add("2", "old", "web", &[main("db")]);
+                it.add(&ids().of_app("2")[1], "news", "web", &[main("next")]);
+                it.add(&ids().of_app("1")[1], "shop", "web", &[main("next")]);
+            },
+            "next stays for news",
+        ),
+        (
+            "left to another restored app and its undeleted original",
+            |it| {
+                it.left_out.insert("2".to_owned(), "blog".to_owned());
+                it.add("2", "old", "web", &[main("db")]).add(&ids().of_app("2")[1], "blog", "web", &[main("db")]);
+            },
+            "db stays for old,blog",
         ),
         ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
         (
