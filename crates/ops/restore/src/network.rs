@@ -28,18 +28,22 @@ pub(crate) async fn restore(
         if !is_relevant || has_failed(from) || has_failed(to) {
             continue;
         }
+
+        let [from_name, to_name] = [from, to].map(|id| name_of(id).map_or_else(|| plan.saved_name(id), String::as_str));
+        let link = format!("The link from {from_name} to {to_name}");
         // An app outside the restore is found by its id, whatever has its name now.
-        let [app, target] = [from, to].map(|id| restored.get(id).map_or_else(|| plan.present_id(id), String::as_str));
+        let ids = [from, to].map(|id| restored.get(id).map(String::as_str).or_else(|| plan.present_id(id)));
+        let [Some(app), Some(target)] = ids else {
+            report(&format!("{link} is left out, because one of them now exists twice. `flynn link` can add it."));
+            continue;
+        };
         if !is_new_cluster && crosses_teams(cluster, app, target).await? {
-            let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
-            report(&format!("The link from {app} to {target} connects two teams, so only `flynn link` can add it."));
+            report(&format!("{link} connects two teams, so only `flynn link` can add it."));
             continue;
         }
+
         match cluster.set_network_rule(NetworkRule::Link { app, target }, true).await {
-            Err(err) if err.is_not_found() => {
-                let [app, target] = [from, to].map(|id| name_of(id).unwrap_or(id));
-                report(&format!("The link from {app} to {target} lacks one of its apps."))
-            }
+            Err(err) if err.is_not_found() => report(&format!("{link} lacks one of its apps.")),
             Err(err) if err.status() == Some(400) => report(&format!("A link is left out: {err}")),
             linked => linked?,
         }

@@ -103,8 +103,17 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the id that a saved app has in the cluster, which is another one after its deletion and an earlier restore.
-    pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> &'b str {
-        self.lineage.descendants(saved_id).last().map_or(saved_id, |it| &it.app.id)
+    /// Returns `None` if it may be any of several apps.
+    pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> Option<&'b str> {
+        if self.lineage.is_ambiguous(saved_id) {
+            return None;
+        }
+        Some(self.lineage.descendants(saved_id).last().map_or(saved_id, |it| &it.app.id))
+    }
+
+    /// Returns the name of any app in the backup, also of one outside the restore. An unknown app is called by its id.
+    pub(crate) fn saved_name<'b>(&'b self, saved_id: &'b str) -> &'b str {
+        self.lineage.saved_names.get(saved_id).map_or(saved_id, String::as_str)
     }
 
     /// Returns the apps to restore. Apps that share a database are in one group, and switch together or not at all.
@@ -148,20 +157,18 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
 
 /// Returns `None` if no app of the cluster stems from the saved one.
 fn match_by_id<'a>(saved: &SavedApp, lineage: &Lineage<'a>) -> Option<Target<'a>> {
-    match lineage.descendants(&saved.app.id) {
-        [] => None,
-        [same] => Some(Target::Existing(same)),
-        [.., named] if named.app.name == saved.app.name => Some(Target::Existing(named)),
-        several => {
-            let name = &saved.app.name;
-            let names: Vec<_> = several.iter().map(|it| it.app.name.as_str()).collect();
-            Some(Target::Refused(format!(
-                "it may be any of the apps {}. Restore it with `--app {name} --as NAME`, or first give the right one its \
-                 saved name with `flynn -a APP rename {name}`",
-                names.join(", ")
-            )))
-        }
+    let descendants = lineage.descendants(&saved.app.id);
+    if !lineage.is_ambiguous(&saved.app.id) {
+        return descendants.last().copied().map(Target::Existing);
     }
+
+    let name = &saved.app.name;
+    let names: Vec<_> = descendants.iter().map(|it| it.app.name.as_str()).collect();
+    Some(Target::Refused(format!(
+        "it may be any of the apps {}. Restore it with `--app {name} --as NAME`, or first give the right one its saved name \
+         with `flynn -a APP rename {name}`",
+        names.join(", ")
+    )))
 }
 
 /// `team` is the saved app's team, if the cluster has that very team.

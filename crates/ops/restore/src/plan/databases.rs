@@ -133,11 +133,13 @@ impl<'a> Planner<'a, '_> {
     }
 
     /// Whether a saved resource came back with an app that was deleted, replaced by a restore, and then undeleted under another
-    /// name. The restored apps must not get that resource, unless one of them shares it.
+    /// name. The restored apps must not get that resource, unless one of them shares it. If they are all new here, they have no
+    /// other database, and join this one like any that is in use.
     fn belongs_to_undeleted_original(&self, resource: &'a Resource) -> bool {
         let users = self.users_of(resource);
         let is_shared = users.iter().any(|id| self.gets_back(id, &resource.id));
-        !is_shared && self.lineage.has_original_without_successor(&users)
+        let are_all_new = self.holders_of(&resource.id).all(|app| app.existing().is_none());
+        !is_shared && !are_all_new && self.lineage.has_original_without_successor(&users)
     }
 
     /// Whether the app is restored, and had this resource in the backup.

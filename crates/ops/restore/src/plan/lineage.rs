@@ -10,6 +10,8 @@ use crate::ids::Ids;
 use crate::survey::{LiveApp, LiveCluster};
 
 pub(super) struct Lineage<'a> {
+    /// The names of all apps in the backup by their ids, also of those outside the restore.
+    pub(super) saved_names: &'a BTreeMap<String, String>,
     /// The ids that the apps of the backup may have in the cluster.
     possible_ids: BTreeSet<String>,
     /// The apps that stem from each saved app, by its id in the backup. The one that has taken its place comes last: the app
@@ -18,12 +20,11 @@ pub(super) struct Lineage<'a> {
 }
 
 impl<'a> Lineage<'a> {
-    /// `saved_names` has the names of all apps in the backup by their ids, also of those outside the restore.
     pub(super) fn new(saved_names: &'a BTreeMap<String, String>, live: &'a LiveCluster, ids: &Ids) -> Self {
         let user_apps = live.apps.iter().filter(|it| !it.app.is_system());
         let live_by_id: BTreeMap<_, _> = user_apps.map(|it| (&it.app.id, it)).collect();
 
-        let mut lineage = Self { possible_ids: BTreeSet::new(), descendants: BTreeMap::new() };
+        let mut lineage = Self { saved_names, possible_ids: BTreeSet::new(), descendants: BTreeMap::new() };
         for (saved_id, saved_name) in saved_names {
             let own_ids = ids.of_app(saved_id);
             let saved_successors: Vec<_> = own_ids[1..].iter().filter_map(|id| saved_names.get_key_value(id)).collect();
@@ -45,6 +46,11 @@ impl<'a> Lineage<'a> {
     /// Returns the apps that stem from a saved app. The last one has taken its place.
     pub(super) fn descendants(&self, saved_id: &str) -> &[&'a LiveApp] {
         self.descendants.get(saved_id).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether several apps stem from a saved app, and none has its name. Only a person can tell which one is meant.
+    pub(super) fn is_ambiguous(&self, saved_id: &str) -> bool {
+        matches!(self.descendants(saved_id), [_, .., last] if self.saved_names.get(saved_id) != Some(&last.app.name))
     }
 
     /// Whether an app of the backup may have this id in the cluster. The app need not exist.

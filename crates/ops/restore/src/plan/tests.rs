@@ -82,7 +82,18 @@ impl Case {
 
     /// An earlier restore has replaced the deleted app, which was then undeleted under another name, with its database.
     fn restored_beside_undeleted(&mut self, attachments: &[ResourceAttachment]) -> &mut Self {
-        self.add("1", "old", "web", &[main("db")]).add(&ids().of_app("1")[1], "shop", "web", attachments)
+        self.add("1", "old", "web", &[main("db")]).restored_before(attachments)
+    }
+
+    fn restored_before(&mut self, attachments: &[ResourceAttachment]) -> &mut Self {
+        self.add(&ids().of_app("1")[1], "shop", "web", attachments)
+    }
+
+    /// Like [`Self::restored_beside_undeleted`], for the app `blog`, which shared `db` and is outside the restore.
+    fn blog_beside_undeleted(&mut self, present_name: &str, present_database: &str) -> &mut Self {
+        self.left_out.insert("2".to_owned(), "blog".to_owned());
+        self.add("2", "old", "web", &[main("db")]);
+        self.add(&ids().of_app("2")[1], present_name, "web", &[main(present_database)])
     }
 
     fn namesake(&mut self, team: &str) -> &mut Self {
@@ -232,13 +243,13 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
 #[test]
 fn a_saved_link_leads_to_the_restored_app_and_not_to_its_undeleted_original() {
     let case = Case::new(|it| _ = it.restored_beside_undeleted(&[]));
-    case.with_plan(|plan| assert_eq!(plan.present_id("1"), ids().of_app("1")[1]));
+    case.with_plan(|plan| assert_eq!(plan.present_id("1"), Some(ids().of_app("1")[1].as_str())));
 
     let renamed = Case::new(|it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "store", "web", &[]));
-    renamed.with_plan(|plan| assert_eq!(plan.present_id("1"), ids().of_app("1")[1]));
+    renamed.with_plan(|plan| assert_eq!(plan.present_id("1"), None));
 
     let deleted = Case::new(|it| _ = it.namesake("web"));
-    deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), "1"));
+    deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), Some("1")));
 }
 
 #[test]
@@ -294,31 +305,23 @@ fn a_restore_overwrites_no_data_that_the_cluster_has() {
         ),
         (
             "undeleted with another app that shared it, which is outside the restore",
-            |it| {
-                it.left_out.insert("2".to_owned(), "blog".to_owned());
-                it.add("2", "old", "web", &[main("db")]);
-                it.add(&ids().of_app("2")[1], "blog", "web", &[main("next")]);
-                it.add(&ids().of_app("1")[1], "shop", "web", &[main("next")]);
-            },
+            |it| _ = it.blog_beside_undeleted("blog", "next").restored_before(&[main("next")]),
             "next stays for blog",
         ),
         (
             "the same, after the restored one of the two was renamed",
-            |it| {
-                it.left_out.insert("2".to_owned(), "blog".to_owned());
-                it.add("2", "old", "web", &[main("db")]);
-                it.add(&ids().of_app("2")[1], "news", "web", &[main("next")]);
-                it.add(&ids().of_app("1")[1], "shop", "web", &[main("next")]);
-            },
+            |it| _ = it.blog_beside_undeleted("news", "next").restored_before(&[main("next")]),
             "next stays for news",
         ),
         (
             "left to another restored app and its undeleted original",
-            |it| {
-                it.left_out.insert("2".to_owned(), "blog".to_owned());
-                it.add("2", "old", "web", &[main("db")]).add(&ids().of_app("2")[1], "blog", "web", &[main("db")]);
-            },
+            |it| _ = it.blog_beside_undeleted("blog", "db"),
             "db stays for old,blog",
+        ),
+        (
+            "undeleted with another app that shared it, while this app is still deleted",
+            |it| _ = it.blog_beside_undeleted("blog", "next"),
+            "db stays for old",
         ),
         ("moved, and then purged", |it| _ = it.own(&[main("next")]), "LoadBeside"),
         (
