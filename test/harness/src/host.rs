@@ -454,6 +454,12 @@ impl Host<'_> {
 
     fn terminate_daemon(&self, signal: Signal) -> anyhow::Result<()> {
         self.signal_daemon(signal)?.into_iter().try_for_each(ProcessId::wait_until_exited)?;
+
+        // The daemon may just have started its successor, which has inherited its ports.
+        for successor in self.daemon_processes() {
+            successor.signal(signal)?;
+            successor.wait_until_exited()?;
+        }
         self.wait_until_daemon_reaped()
     }
 

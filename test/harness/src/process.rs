@@ -23,18 +23,18 @@ pub struct ProcessId {
 impl ProcessId {
     /// The process that has this id now.
     pub fn of(pid: i32) -> anyhow::Result<Self> {
-        let (_, start) = state_and_start(pid).with_context(|| format!("no process {pid}"))?;
+        let Stat { start, .. } = Stat::read(pid).with_context(|| format!("no process {pid}"))?;
         Ok(Self { pid, start })
     }
 
-    /// Whether the process exists and is not a zombie.
+    /// Whether any thread of the process still runs.
     pub fn is_alive(self) -> bool {
-        state_and_start(self.pid).is_some_and(|(state, start)| start == self.start && state != 'Z' && state != 'X')
+        Stat::read(self.pid).is_some_and(|stat| stat.start == self.start && !stat.has_ended())
     }
 
     /// Whether it was stopped by a signal.
     pub(crate) fn is_stopped(self) -> bool {
-        state_and_start(self.pid).is_some_and(|(state, start)| start == self.start && state == 'T')
+        Stat::read(self.pid).is_some_and(|stat| stat.start == self.start && stat.state == 'T')
     }
 
     /// Sends a signal, unless the process has exited.
@@ -60,11 +60,30 @@ impl ProcessId {
     }
 }
 
-fn state_and_start(pid: i32) -> Option<(char, u64)> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command in parentheses may hold anything, also parentheses.
-    let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    Some((fields.first()?.chars().next()?, fields.get(19)?.parse().ok()?))
+/// The fields of `/proc/PID/stat` that this module uses; proc(5).
+struct Stat {
+    /// The state of the first thread.
+    state: char,
+    threads: u32,
+    start: u64,
+}
+
+impl Stat {
+    fn read(pid: i32) -> Option<Self> {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        // The command in parentheses may hold anything, also parentheses.
+        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        Some(Self {
+            state: fields.first()?.chars().next()?,
+            threads: fields.get(17)?.parse().ok()?,
+            start: fields.get(19)?.parse().ok()?,
+        })
+    }
+
+    /// The first thread may become a zombie before the others have ended. They keep the files and sockets open until then.
+    fn has_ended(&self) -> bool {
+        matches!(self.state, 'Z' | 'X') && self.threads <= 1
+    }
 }
 
 /// Identity of a namespace: the inode of `/proc/PID/ns/KIND`.
@@ -98,4 +117,35 @@ pub(crate) fn in_namespaces(kind: &str, inodes: &[u64]) -> Vec<Process> {
         .collect();
     found.sort_by_key(|process| process.id.pid);
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    /// A killed process is in this state for a moment, and still has its ports.
+    #[test]
+    fn a_process_lives_until_its_last_thread_has_ended() {
+        let program = "import ctypes, sys, threading
+threading.Thread(target=sys.stdin.read).start()
+ctypes.CDLL(None).pthread_exit(None)";
+        let mut child = Command::new("python3").args(["-c", program]).stdin(Stdio::piped()).spawn().unwrap();
+        let process = ProcessId::of(child.id().cast_signed()).unwrap();
+
+        let first_thread_ended = wait_until(Duration::from_secs(60), "the first thread has ended", || {
+            let stat = std::fs::read_to_string(process.proc("stat")).unwrap();
+            if stat.contains(") Z ") { Ok(()) } else { Err(stat) }
+        });
+        let was_alive = process.is_alive();
+
+        child.kill().unwrap();
+        let ended = process.wait_until_exited();
+        child.wait().unwrap();
+
+        first_thread_ended.unwrap();
+        assert!(was_alive);
+        ended.unwrap();
+    }
 }
