@@ -157,6 +157,24 @@ async fn a_user_who_picks_the_wrong_certificate_or_key_is_told_why() {
 }
 
 #[tokio::test]
+async fn a_user_who_wants_the_former_name_of_another_app_is_told_which_route_to_remove() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    rig.app("blog").await;
+    let run = async |line: &str| rig.flynn(&line.split(' ').collect::<Vec<_>>()).await;
+    let renamed = run("-a shop rename store").await;
+    assert_eq!(renamed.status, 0, "{renamed:?}");
+
+    let refused = run("-a blog rename shop").await;
+    let advice = refused.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{refused:?}"));
+    let removed = run(&advice.replace("flynn -a APP", "-a store")).await;
+    assert_eq!(removed.status, 0, "{removed:?}");
+
+    let renamed = run("-a blog rename shop").await;
+    assert_eq!(renamed.status, 0, "{renamed:?}");
+}
+
+#[tokio::test]
 async fn routes_on_additional_ports() {
     let rig = Rig::start_with(|config| config.ports.http = vec![8080]).await;
     rig.app("shop").await;

@@ -373,7 +373,13 @@ pub async fn rename(api: &ApiState, caller: &Caller, app: &App, name: String) ->
     let limits = LimitCheck::of_app(change.sql(), caller, &app, &[TeamLimit::Routes]).await?;
     routes::add_default(api, &mut change, &app, routes::default_domain(api, &old)).await.map_err(|err| match err {
         Error::Api(err) if err.code == ErrorCode::Conflict => {
-            already_exists(format!("another app has the address for the name {}: remove that route first", app.name))
+            // The other app may be of a team that the caller must not see.
+            let domain = routes::default_domain(api, &app).unwrap_or_default();
+            already_exists(format!(
+                "another app has the address for the name {}: remove that route first, with `flynn -a APP route remove \
+                 {domain}`. A renamed app keeps the route of its former name",
+                app.name
+            ))
         }
         err => err,
     })?;

@@ -30,7 +30,8 @@ pub(in crate::commands) fn read_files(
         _ => return Err(Failure::new("Both the TLS certificate AND private key need to be specified")),
     };
     let input = if [certificate, key].contains(&"-") {
-        text_file::read_pem_from(io::stdin()).map_err(|err| Failure::new(format!("Failed to read TLS cert: {err}")))?
+        let what = if certificate == "-" { "TLS cert" } else { "TLS key" };
+        text_file::read_pem_from(io::stdin()).map_err(|err| Failure::new(format!("Failed to read {what}: {err}")))?
     } else {
         String::new()
     };
