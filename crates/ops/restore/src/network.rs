@@ -32,10 +32,13 @@ pub(crate) async fn restore(
         let [from_name, to_name] = [from, to].map(|id| name_of(id).map_or_else(|| plan.saved_name(id), String::as_str));
         let link = format!("The link from {from_name} to {to_name}");
         // An app outside the restore is found by its id, whatever has its name now.
-        let ids = [from, to].map(|id| restored.get(id).map(String::as_str).or_else(|| plan.present_id(id)));
-        let [Some(app), Some(target)] = ids else {
-            report(&format!("{link} is left out, because one of them now exists twice. `flynn link` can add it."));
-            continue;
+        let ids = [from, to].map(|id| restored.get(id).map_or_else(|| plan.present_id(id), |it| Ok(it.as_str())));
+        let (app, target) = match ids {
+            [Ok(app), Ok(target)] => (app, target),
+            [Err(reason), _] | [_, Err(reason)] => {
+                report(&format!("{link} is left out, because {reason}. `flynn link` can add it."));
+                continue;
+            }
         };
         if !is_new_cluster && crosses_teams(cluster, app, target).await? {
             report(&format!("{link} connects two teams, so only `flynn link` can add it."));

@@ -103,12 +103,12 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the id that a saved app has in the cluster, which is another one after its deletion and an earlier restore.
-    /// Returns `None` if it may be any of several apps.
-    pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> Option<&'b str> {
-        if self.lineage.is_ambiguous(saved_id) {
-            return None;
+    /// Fails with a reason if it may be any of several apps.
+    pub(crate) fn present_id<'b>(&'b self, saved_id: &'b str) -> Result<&'b str, String> {
+        match self.lineage.find(saved_id) {
+            Ok(found) => Ok(found.map_or(saved_id, |it| &it.app.id)),
+            Err(names) => Err(format!("{} may now be any of the apps {}", self.saved_name(saved_id), names.join(", "))),
         }
-        Some(self.lineage.descendants(saved_id).last().map_or(saved_id, |it| &it.app.id))
     }
 
     /// Returns the name of any app in the backup, also of one outside the restore. An unknown app is called by its id.
@@ -157,18 +157,15 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
 
 /// Returns `None` if no app of the cluster stems from the saved one.
 fn match_by_id<'a>(saved: &SavedApp, lineage: &Lineage<'a>) -> Option<Target<'a>> {
-    let descendants = lineage.descendants(&saved.app.id);
-    if !lineage.is_ambiguous(&saved.app.id) {
-        return descendants.last().copied().map(Target::Existing);
-    }
-
     let name = &saved.app.name;
-    let names: Vec<_> = descendants.iter().map(|it| it.app.name.as_str()).collect();
-    Some(Target::Refused(format!(
-        "it may be any of the apps {}. Restore it with `--app {name} --as NAME`, or first give the right one its saved name \
-         with `flynn -a APP rename {name}`",
-        names.join(", ")
-    )))
+    match lineage.find(&saved.app.id) {
+        Ok(found) => found.map(Target::Existing),
+        Err(names) => Some(Target::Refused(format!(
+            "it may be any of the apps {}, of which the first is the oldest. Restore it with `--app {name} --as NAME`, or \
+             first give the right one its saved name with `flynn -a APP rename {name}`",
+            names.join(", ")
+        ))),
+    }
 }
 
 /// `team` is the saved app's team, if the cluster has that very team.

@@ -43,14 +43,18 @@ impl<'a> Lineage<'a> {
         lineage
     }
 
-    /// Returns the apps that stem from a saved app. The last one has taken its place.
-    pub(super) fn descendants(&self, saved_id: &str) -> &[&'a LiveApp] {
-        self.descendants.get(saved_id).map_or(&[], Vec::as_slice)
-    }
-
-    /// Whether several apps stem from a saved app, and none has its name. Only a person can tell which one is meant.
-    pub(super) fn is_ambiguous(&self, saved_id: &str) -> bool {
-        matches!(self.descendants(saved_id), [_, .., last] if self.saved_names.get(saved_id) != Some(&last.app.name))
+    /// Returns the app that has taken the place of a saved app, if there is one.
+    ///
+    /// If several apps stem from it and none has its name, only a person can choose. The error then has their names, the oldest
+    /// app first.
+    pub(super) fn find(&self, saved_id: &str) -> Result<Option<&'a LiveApp>, Vec<&'a str>> {
+        let descendants = self.descendants.get(saved_id).map_or(&[][..], Vec::as_slice);
+        match descendants {
+            [_, .., last] if self.saved_names.get(saved_id) != Some(&last.app.name) => {
+                Err(descendants.iter().map(|it| it.app.name.as_str()).collect())
+            }
+            _ => Ok(descendants.last().copied()),
+        }
     }
 
     /// Whether an app of the backup may have this id in the cluster. The app need not exist.

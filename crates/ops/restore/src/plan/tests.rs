@@ -184,7 +184,7 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
         (
             "restored and renamed, and the original undeleted",
             |it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "store", "web", &[]),
-            "refused: it may be any of the apps old, store.",
+            "refused: it may be any of the apps old, store, of which the first is the oldest.",
         ),
         (
             "deleted, while the app that an earlier restore made of it is in the backup too, and was restored again",
@@ -243,13 +243,14 @@ fn a_restore_finds_its_own_app_and_refuses_all_others() {
 #[test]
 fn a_saved_link_leads_to_the_restored_app_and_not_to_its_undeleted_original() {
     let case = Case::new(|it| _ = it.restored_beside_undeleted(&[]));
-    case.with_plan(|plan| assert_eq!(plan.present_id("1"), Some(ids().of_app("1")[1].as_str())));
+    case.with_plan(|plan| assert_eq!(plan.present_id("1"), Ok(ids().of_app("1")[1].as_str())));
 
     let renamed = Case::new(|it| _ = it.add("1", "old", "web", &[]).add(&ids().of_app("1")[1], "store", "web", &[]));
-    renamed.with_plan(|plan| assert_eq!(plan.present_id("1"), None));
+    renamed
+        .with_plan(|plan| assert_eq!(plan.present_id("1").unwrap_err(), "shop may now be any of the apps old, store"));
 
     let deleted = Case::new(|it| _ = it.namesake("web"));
-    deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), Some("1")));
+    deleted.with_plan(|plan| assert_eq!(plan.present_id("1"), Ok("1")));
 }
 
 #[test]
