@@ -167,7 +167,7 @@ async fn a_user_who_wants_the_former_name_of_another_app_is_told_which_route_to_
 
     let refused = run("-a blog rename shop").await;
     let advice = refused.stderr.split('`').nth(1).unwrap_or_else(|| panic!("{refused:?}"));
-    let removed = run(&advice.replace("flynn -a APP", "-a store")).await;
+    let removed = run(&advice.replace("flynn -a OTHER_APP", "-a store")).await;
     assert_eq!(removed.status, 0, "{removed:?}");
 
     let renamed = run("-a blog rename shop").await;

@@ -376,7 +376,7 @@ pub async fn rename(api: &ApiState, caller: &Caller, app: &App, name: String) ->
             // The other app may be of a team that the caller must not see.
             let domain = routes::default_domain(api, &app).unwrap_or_default();
             already_exists(format!(
-                "another app has the address for the name {}: remove that route first, with `flynn -a APP route remove \
+                "another app has the address for the name {}: remove that route first, with `flynn -a OTHER_APP route remove \
                  {domain}`. A renamed app keeps the route of its former name",
                 app.name
             ))
