@@ -37,8 +37,7 @@ impl Series {
 
     /// The value below which `share` (0 to 1) of the measurements lie.
     pub(crate) fn quantile(&self, share: f64) -> f64 {
-        let mut sorted = self.0.clone();
-        sorted.sort_by(f64::total_cmp);
+        let sorted = self.sorted();
         let last = sorted.len().saturating_sub(1);
         // Rounded to an index in range: a share is at most 1.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
@@ -46,8 +45,17 @@ impl Series {
         sorted.get(index.min(last)).copied().unwrap_or(f64::NAN)
     }
 
+    /// Returns the middle value, or the mean of the two middle values of an even number of measurements.
     pub(crate) fn median(&self) -> f64 {
-        self.quantile(0.5)
+        let sorted = self.sorted();
+        let Some(last) = sorted.len().checked_sub(1) else { return f64::NAN };
+        sorted[last / 2].midpoint(sorted[last.div_ceil(2)])
+    }
+
+    fn sorted(&self) -> Vec<f64> {
+        let mut sorted = self.0.clone();
+        sorted.sort_by(f64::total_cmp);
+        sorted
     }
 
     /// Returns the median, with the lowest and the highest value.
@@ -57,7 +65,8 @@ impl Series {
             ..1000.0 => 1,
             _ => 0,
         };
-        let [median, low, high] = [0.5, 0.0, 1.0].map(|share| format!("{:.digits$}", self.quantile(share)));
+        let values = [self.median(), self.quantile(0.0), self.quantile(1.0)];
+        let [median, low, high] = values.map(|value| format!("{value:.digits$}"));
         if self.0.len() == 1 { median } else { format!("{median} ({low} to {high})") }
     }
 
@@ -215,6 +224,12 @@ mod tests {
         table.compare("start, ms", &Series(vec![2.0, 4.0, 6.0]), "runc", &Series(vec![1.0, 2.0, 3.0]), 1.0);
         table.note("idle: router (1)", "9.5 MB", "-");
         table
+    }
+
+    #[test]
+    fn an_even_number_of_rounds_gives_the_mean_of_the_two_middle_values() {
+        assert_eq!(Series(vec![3.0, 1.0]).spread(), "2.00 (1.00 to 3.00)");
+        assert_eq!(Series(vec![9.0, 1.0, 2.0, 4.0]).spread(), "3.00 (1.00 to 9.00)");
     }
 
     #[test]
