@@ -27,7 +27,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         &unplanned.spread(),
         "-",
     );
-    table.bound("the same, 99th percentile, s", unplanned.quantile(0.99), 6.0);
+    table.bound("the longest of these pauses, s", unplanned.quantile(1.0), 6.0);
     platform.cluster.down()
 }
 

@@ -20,6 +20,7 @@ const DETAILS: [&str; 7] = [
     "more than by hand",
     "platform's part of",
     "blob store, folder",
+    "pause from ",
 ];
 
 /// Measurements of one thing.
@@ -35,27 +36,21 @@ impl Series {
         self.push(time.as_secs_f64() * 1000.0);
     }
 
-    /// The value below which `share` (0 to 1) of the measurements lie.
+    /// Returns the value below which `share` (0 to 1) of the measurements lie. Between two measurements, it is interpolated.
     pub(crate) fn quantile(&self, share: f64) -> f64 {
-        let sorted = self.sorted();
-        let last = sorted.len().saturating_sub(1);
-        // Rounded to an index in range: a share is at most 1.
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss)]
-        let index = (share * last as f64).round() as usize;
-        sorted.get(index.min(last)).copied().unwrap_or(f64::NAN)
-    }
-
-    /// Returns the middle value, or the mean of the two middle values of an even number of measurements.
-    pub(crate) fn median(&self) -> f64 {
-        let sorted = self.sorted();
-        let Some(last) = sorted.len().checked_sub(1) else { return f64::NAN };
-        sorted[last / 2].midpoint(sorted[last.div_ceil(2)])
-    }
-
-    fn sorted(&self) -> Vec<f64> {
         let mut sorted = self.0.clone();
         sorted.sort_by(f64::total_cmp);
-        sorted
+        let Some(last) = sorted.len().checked_sub(1) else { return f64::NAN };
+
+        #[expect(clippy::cast_precision_loss, reason = "a series is far shorter than 2^52")]
+        let position = share * last as f64;
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a share lies between 0 and 1")]
+        let [below, above] = [position.floor(), position.ceil()].map(|index| sorted[index as usize]);
+        below + (above - below) * position.fract()
+    }
+
+    pub(crate) fn median(&self) -> f64 {
+        self.quantile(0.5)
     }
 
     /// Returns the median, with the lowest and the highest value.
@@ -230,6 +225,13 @@ mod tests {
     fn an_even_number_of_rounds_gives_the_mean_of_the_two_middle_values() {
         assert_eq!(Series(vec![3.0, 1.0]).spread(), "2.00 (1.00 to 3.00)");
         assert_eq!(Series(vec![9.0, 1.0, 2.0, 4.0]).spread(), "3.00 (1.00 to 9.00)");
+    }
+
+    #[test]
+    fn a_percentile_between_two_measurements_is_interpolated() {
+        let series = Series(vec![40.0, 10.0, 20.0]);
+        let quantiles = [0.0, 0.25, 0.5, 0.75, 1.0].map(|share| series.quantile(share).to_string());
+        assert_eq!(quantiles, ["10", "15", "20", "30", "40"]);
     }
 
     #[test]
