@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use flynn_scenarios::{CHANGE_TIMEOUT, Load, Servers, under_load_via, while_writing};
+use chrono::{DateTime, Utc};
+use flynn_scenarios::{CHANGE_TIMEOUT, Load, Pause, Servers, under_load_via, while_writing};
 
 use crate::failover::CLIENTS;
 use crate::table::{Series, Table};
@@ -17,7 +18,9 @@ const MAX_ROUNDS: usize = 3;
 #[derive(Default)]
 struct Updates {
     times: Series,
-    pauses: Series,
+    pause_sums: Series,
+    longest_pauses: Series,
+    pauses: Vec<Pause>,
     load: Load,
     total_time: Duration,
 }
@@ -36,7 +39,12 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     table.bound_median("bundle to a healthy cluster of 3, s", &three, 90.0);
     table.bound_median("update of three hosts, s", &updates.times, 180.0);
     table.failed_requests(&updates.load, updates.total_time);
-    table.bound_median("sum of an update's pauses of writes above 0.25 s, s", &updates.pauses, 1.5);
+    table.bound_median("sum of an update's pauses of writes above 0.25 s, s", &updates.pause_sums, 1.5);
+    table.note("the longest of these pauses, s", &updates.longest_pauses.spread(), "-");
+    for pause in &updates.pauses {
+        let time_of_day = DateTime::<Utc>::from(pause.started_at).format("%T%.3f");
+        table.note(&format!("pause from {time_of_day} UTC, s"), &format!("{:.2}", pause.length.as_secs_f64()), "-");
+    }
     Ok(())
 }
 
@@ -74,7 +82,9 @@ fn update(servers: &Servers, updates: &mut Updates) -> anyhow::Result<()> {
     ensure!(writes.lost(platform, &shop)?.is_empty(), "the update lost writes");
 
     updates.times.push(elapsed.as_secs_f64());
-    updates.pauses.push(writes.pauses.iter().sum::<Duration>().as_secs_f64());
+    updates.pause_sums.push(writes.pauses.iter().map(|pause| pause.length.as_secs_f64()).sum());
+    updates.longest_pauses.push(writes.longest_pause.as_secs_f64());
+    updates.pauses.extend(writes.pauses);
     updates.load.succeeded += load.succeeded;
     updates.load.failed.extend(load.failed);
     updates.total_time += elapsed;

@@ -12,7 +12,7 @@ const HEADINGS: [&str; 5] = ["Measurement", "Flynn", "Compared with", "Ratio", "
 const GOAL_COLUMN: usize = 4;
 
 /// Rows whose label contains one of these texts help to explain another row. Only the terminal shows them.
-const DETAILS: [&str; 7] = [
+const DETAILS: [&str; 8] = [
     "idle: ",
     "sleeping apps: ",
     "cached programs",

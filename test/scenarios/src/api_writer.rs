@@ -1,7 +1,7 @@
 //! Writes through the controller's API continuously while a test does something else.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use flynn_harness::wait_until;
@@ -40,7 +40,15 @@ pub struct WriteLog {
     /// The longest time between two acknowledged writes.
     pub longest_pause: Duration,
     /// The times between two acknowledged writes that exceed [`PAUSE_THRESHOLD`].
-    pub pauses: Vec<Duration>,
+    pub pauses: Vec<Pause>,
+}
+
+/// A time in which no write was acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub struct Pause {
+    /// The time of day, by which the cause can be found in the hosts' logs.
+    pub started_at: SystemTime,
+    pub length: Duration,
 }
 
 /// Writes while `work` is done, through the routers of these hosts in turn.
@@ -78,8 +86,11 @@ impl ApiWriter<'_> {
                 Ok(response) if response.status.is_success() => {
                     let mut written = self.written();
                     written.acknowledged.push(number);
-                    written.longest_pause = written.longest_pause.max(last.elapsed());
-                    written.pauses.extend(Some(last.elapsed()).filter(|gap| *gap > PAUSE_THRESHOLD));
+                    let length = last.elapsed();
+                    written.longest_pause = written.longest_pause.max(length);
+                    if length > PAUSE_THRESHOLD {
+                        written.pauses.push(Pause { started_at: SystemTime::now() - length, length });
+                    }
                     last = Instant::now();
                 }
                 // The outcome is unknown. Continue with the next number through the next router.

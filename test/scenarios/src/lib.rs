@@ -37,7 +37,7 @@ mod user;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-pub use api_writer::{ApiWriter, WriteLog, while_writing};
+pub use api_writer::{ApiWriter, Pause, WriteLog, while_writing};
 pub use cluster::{
     cluster, elections, raft_leader, subnets, wait_until_elections_end, wait_until_formed, wait_until_networked,
 };

@@ -49,7 +49,8 @@ fn an_operator_updates_three_hosts_while_users_work() {
         writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
         result
     });
-    let (elapsed, pause) = (started_at.elapsed(), &writes.pauses);
+    let elapsed = started_at.elapsed();
+    let pause: Vec<_> = writes.pauses.iter().map(|pause| pause.length).collect();
     eprintln!("{output}{elapsed:?}, {} requests, writes paused for {pause:?}", load.succeeded);
     assert_contains(&output, &["deploying postgres", &format!("The cluster runs {SECOND}")]);
     assert_eq!(servers.wait_for_one_version().unwrap(), SECOND);
