@@ -57,6 +57,17 @@ impl AcmeSetup {
         Program(command.spawn().expect("the program starts"))
     }
 
+    /// Starts a router, and kills it when the certificate authority has logged this step.
+    fn kill_router_after(&self, step: &str) {
+        let before = self.pebble.logged(step);
+        let router = self.router();
+        // A completed step is not repeated, so also accept the finished certificate.
+        let seen = || self.pebble.logged(step) > before || self.pebble.logged("POST /certZ/") > 0;
+        until(step, Duration::from_millis(1), seen);
+        drop(router);
+        self.check_files();
+    }
+
     /// Whether curl, trusting only the test root, gets a response over HTTPS. There is no backend, so it is 503.
     fn is_served(&self) -> bool {
         let root = self.folder.path().join("issuer.pem");
@@ -101,24 +112,18 @@ fn until(what: &str, pause: Duration, mut check: impl FnMut() -> bool) {
 #[test]
 fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
     let setup = AcmeSetup::new();
-    // The certificate authority's log lines, in order. The router is killed after each.
-    let steps = [
-        "POST /sign-me-up",
-        "POST /order-plz",
-        "POST /chalZ/",
-        "set VALID by completed challenge",
-        "POST /finalize-order/",
-        "POST /certZ/",
-    ];
-    for step in steps {
-        let router = setup.router();
-        let before = setup.pebble.logged(step);
-        // A completed step is not repeated, so also accept the finished certificate.
-        let seen = || setup.pebble.logged(step) > before || setup.pebble.logged("POST /certZ/") > 0;
-        until(step, Duration::from_millis(1), seen);
-        drop(router);
-        setup.check_files();
+    // Each of these kills may cost an order. It can come before the order's address is stored, even if it was meant for the
+    // step before, and a router that is dead during the verification fails it.
+    let steps_before_verification = ["POST /sign-me-up", "POST /order-plz", "POST /chalZ/"];
+    for step in steps_before_verification {
+        setup.kill_router_after(step);
     }
+    setup.kill_router_after("set VALID by completed challenge");
+    let orders = setup.pebble.orders();
+    assert!(orders <= steps_before_verification.len() + 1, "a kill costs at most one order: {orders}");
+
+    setup.kill_router_after("POST /finalize-order/");
+    setup.kill_router_after("POST /certZ/");
     let router = setup.router();
     until("the certificate is served", Duration::from_millis(100), || setup.is_served());
     drop(router);
@@ -131,6 +136,5 @@ fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
         0,
         "the account's key was kept before it was registered"
     );
-    let orders = setup.pebble.orders();
-    assert!(orders <= 3, "open orders are taken up again: {orders}");
+    assert_eq!(setup.pebble.orders(), orders, "the verified order is taken up again");
 }
