@@ -58,6 +58,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let mut request =
         App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..contents.app.clone() };
     request.meta.remove(app_meta::SERVICE_PREFIX);
+    request.meta.remove(app_meta::UNFINISHED_RESTORE);
     let app = controller.create_app_in_team(&request, arguments.value("--team")).await?;
     let routes = arguments.has("--routes");
     let import = Import { controller: &controller, archive: &archive, contents: &contents, app: &app, jobs, quiet };

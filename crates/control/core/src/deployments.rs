@@ -35,6 +35,7 @@ pub async fn create(
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
     operations::check_not_held(change.sql(), &app.id).await?;
+    operations::check_not_half_restored(&app)?;
     let release = of_app(&mut change, &app, release_id).await?;
     guard.check_release(change.sql(), &app, &release).await?;
 

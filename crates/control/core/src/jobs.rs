@@ -115,9 +115,15 @@ pub async fn plan(api: &ApiState, app: &str, mut new: NewJob) -> Result<JobPlan>
     releases::check_job(&new)?;
     let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
-    if is_one_off(new.meta.get(metadata::TYPE).map_or("", String::as_str)) {
+    let process_type = new.meta.get(metadata::TYPE).map_or("", String::as_str);
+    if is_one_off(process_type) {
         operations::check_jobs_not_held(&mut sql, &app.id).await?;
     }
+    // A job with a type is a build or a release command. Plain jobs are allowed, because they load and inspect the data.
+    if !process_type.is_empty() {
+        operations::check_not_half_restored(&app)?;
+    }
+
     let release_id = ReleaseUuid::parse(&new.release_id)?;
     // A database shell runs the database's release in the app that uses it, so any release may be run. Only the app
     // that a release belongs to gets its environment, which holds secrets.

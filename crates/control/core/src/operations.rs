@@ -2,6 +2,7 @@
 
 use flynn_operations::{Attempt, RequestError, StepError};
 use flynn_store::{Error, Result, draft, parse_uuid};
+use flynn_types::controller::{App, app_meta};
 use flynn_types::error::ApiError;
 use flynn_types::operation::{Operation, OperationState};
 use flynn_types::promotion::PROMOTION;
@@ -40,6 +41,21 @@ pub(crate) async fn check_jobs_not_held(sql: &mut PgConnection, app_id: &str) ->
     let Operation { id, description, .. } = holder;
     let text = format!("no job starts while the operation {id} ({description}) switches the app's database");
     Err(ApiError::unavailable(text).into())
+}
+
+/// Fails while `flynn cluster restore` switches the app, and after it was interrupted there. A deployment would then start
+/// the app on data of which only a part is replaced, or take the restored code away again.
+pub fn check_not_half_restored(app: &App) -> Result<()> {
+    if !app.is_half_restored() {
+        return Ok(());
+    }
+
+    let (name, mark) = (&app.name, app_meta::UNFINISHED_RESTORE);
+    let text = format!(
+        "the restore of {name} is unfinished: wait for its end. If it was interrupted, have it repeated, or keep the app \
+         as it is with `flynn -a {name} meta unset {mark}`"
+    );
+    Err(ApiError::conflict(text).into())
 }
 
 fn busy(holder: &Operation) -> Error {

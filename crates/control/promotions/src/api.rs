@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use flynn_core::auth::{Authorized, Caller, Permission};
-use flynn_core::operations::{check_not_held, request_error};
+use flynn_core::operations::{check_not_half_restored, check_not_held, request_error};
 use flynn_core::releases::{self, ReleaseOptions};
 use flynn_core::{ApiState, audit};
 use flynn_endpoints::{Endpoints, Input, QueryInput};
@@ -64,10 +64,11 @@ async fn promote(
     let release = Box::pin(releases::create(&api, &caller, release, options)).await?;
 
     let mut change = api.change().await?;
-    if store::app::lock(change.sql(), &target.id).await?.release_id != target.release_id {
+    let locked = store::app::lock(change.sql(), &target.id).await?;
+    if locked.release_id != target.release_id {
         return Err(conflict(format!("{} has just got another release: promote again", target.name)));
     }
-    check_idle(change.sql(), &target).await?;
+    check_idle(change.sql(), &locked).await?;
 
     let notes = Notes { release_id: release.id, is_bound_by_teams: caller.is_bound_by_teams(), ..Notes::default() };
     let operation = NewOperation {
@@ -93,6 +94,7 @@ async fn promote(
 /// Two release commands must not change the same database at once.
 async fn check_idle(sql: &mut PgConnection, app: &App) -> Result<()> {
     check_not_held(sql, &app.id).await?;
+    check_not_half_restored(app)?;
     let is_building = store::build::of_app(sql, app.uuid()?).await?.iter().any(|build| build.ended_at.is_none());
     if is_building || store::deployment::has_unfinished(sql, app.uuid()?).await? {
         return Err(conflict(format!("{} is being built or deployed: promote when that has ended", app.name)));

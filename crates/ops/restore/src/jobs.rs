@@ -20,6 +20,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A job may exit once because another app, or the rule that lets it reach its new server, is not there yet.
 const MAX_EXITS_PER_JOB: usize = 3;
+/// The process types of one-off and scheduled jobs, of release commands, and of builds.
+const TYPES_WITHOUT_FORMATION: [&str; 3] = ["", "release", "slugbuilder"];
 
 /// The state of an app just before its switch.
 pub(crate) struct Snapshot {
@@ -60,7 +62,7 @@ impl Snapshot {
     }
 
     pub(crate) fn was_running(&self) -> bool {
-        self.was_asleep || self.jobs.iter().any(|job| !job.kind.is_empty() && job.state == Some(JobState::Up))
+        self.was_asleep || self.jobs.iter().any(|job| has_formation(job) && job.state == Some(JobState::Up))
     }
 
     /// Waits until the jobs of the saved formations have been up for as long as a deployment of the saved app demands.
@@ -82,7 +84,7 @@ impl Snapshot {
         let (mut uptime, started_at) = (Uptime::new(saved.min_uptime()), Instant::now());
         loop {
             let mut jobs = client.jobs(&self.app.id).await.with_context(|| format!("watch app {name} start"))?;
-            jobs.retain(|job| !job.kind.is_empty() && self.jobs.iter().all(|old| old.uuid != job.uuid));
+            jobs.retain(|job| has_formation(job) && self.jobs.iter().all(|old| old.uuid != job.uuid));
 
             if uptime.is_reached(&jobs, desired, started_at.elapsed()) {
                 return Ok(());
@@ -144,6 +146,10 @@ impl Snapshot {
     }
 }
 
+fn has_formation(job: &Job) -> bool {
+    !TYPES_WITHOUT_FORMATION.contains(&job.kind.as_str())
+}
+
 /// Stops all jobs of an app.
 pub(crate) async fn stop(client: &Client, app: &App) -> Result<()> {
     let stopping = || format!("stop app {}", app.name);
@@ -167,8 +173,8 @@ pub(crate) async fn stop(client: &Client, app: &App) -> Result<()> {
             return Ok(());
         }
 
-        // One-off and scheduled jobs have no formation, and would go on writing to the database that is replaced.
-        for job in running.iter().filter(|job| job.kind.is_empty() && killed.insert(job.id.clone())) {
+        // These jobs would go on writing to the database that is replaced, or their push would undo the restore.
+        for job in running.iter().filter(|job| !has_formation(job) && killed.insert(job.id.clone())) {
             let _ = client.kill_job(&app.id, &job.id).await; // it may have just ended
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -86,10 +86,13 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     everything_changes(&platform, &user, &site);
     nothing_changes_without_confirmation(&platform, &user, &backup);
     a_second_restore_of_the_app_is_refused(&site, &backup);
+    start_a_push_with_an_endless_migration(&site);
     a_restore_is_interrupted(&platform, &user, &backup);
+    assert_contains(&site.refused("flynn env set COLOUR=green"), &["the restore of site is unfinished"]);
     site.run("flynn maintenance on; flynn cron remove 1; flynn cron add @monthly echo report; flynn run -d sleep 1000");
     let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]);
     assert_eq!(site.run("flynn maintenance; flynn cron | grep -c report; flynn ps -q -t run"), "on\n1\n");
+    the_restore_has_ended_the_push(&site);
     site.run("flynn maintenance off");
     let left = ", which an earlier restore has left unfinished";
     assert_contains(&restored.stderr, &["site REPLACES the app and its", left, "site: replaced"]);
@@ -106,6 +109,19 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
 
     another_team_has_taken_the_name(&site, &backup);
     into_another_cluster(&backup, &site);
+}
+
+/// Returns while the release command runs. The push writes its output, and at last its status, to the file `../push`.
+fn start_a_push_with_an_endless_migration(site: &Repository<'_>) {
+    site.commit("Procfile", "web: /runner/static .\nrelease: sleep 1000\n");
+    site.run("(set +e; git push flynn main; echo status $?) >../push 2>&1 </dev/null &");
+    wait_for_output(site, "flynn ps -t release | grep -c ' up '", "1");
+    site.run("git reset -q --hard HEAD~");
+}
+
+fn the_restore_has_ended_the_push(site: &Repository<'_>) {
+    wait_for_output(site, "tail -n 1 ../push", "status 1");
+    assert_contains(&site.run("cat ../push"), &["the release command failed"]);
 }
 
 fn no_live_data_was_lost(user: &User<'_>, site: &Repository<'_>, output: &str) {

@@ -87,6 +87,26 @@ async fn a_rollback_is_refused_while_a_deployment_has_stopped_the_old_jobs() {
 }
 
 #[tokio::test]
+async fn a_push_builds_migrates_and_deploys_nothing_while_the_restore_of_its_app_is_unfinished() {
+    const REFUSAL: &str = "the restore of shop is unfinished";
+    let controller = Controller::start().await;
+    let app = controller.app("shop").await;
+    let release = controller.release(&app, &["web"]).await;
+    let deploy = async || controller.post("/apps/shop/deploy", &json!({ "id": release.id })).await;
+
+    controller.post("/apps/shop", &json!({ "meta": { "flynn-restore-unfinished": "mark" } })).await.json::<App>();
+
+    for kind in ["slugbuilder", "release"] {
+        let job = json!({ "release": release.id, "args": ["true"], "meta": { "flynn-controller.type": kind } });
+        controller.post("/apps/shop/jobs", &job).await.says(409, REFUSAL);
+    }
+    deploy().await.says(409, REFUSAL);
+
+    controller.post("/apps/shop", &json!({ "meta": {} })).await.json::<App>();
+    deploy().await.json::<Deployment>();
+}
+
+#[tokio::test]
 async fn invalid_deployments_are_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;

@@ -42,6 +42,17 @@ async fn a_developer_promotes_the_build_and_the_target_keeps_its_variables() {
 }
 
 #[tokio::test]
+async fn nothing_is_promoted_to_an_app_whose_restore_is_unfinished() {
+    let (company, _) = with_staging().await;
+    let mark = json!({ "meta": { "flynn-restore-unfinished": "mark" } });
+    company.controller.post("/apps/shop", &mark).await.json::<App>();
+
+    let promotion = company.controller.post("/apps/shop/promotion", &json!({ "from": "staging" })).await;
+
+    promotion.says(409, "the restore of shop is unfinished");
+}
+
+#[tokio::test]
 async fn a_promotion_of_a_dockerfile_names_the_commands_that_the_source_has_not_tested() {
     let (company, mut staged) = with_staging().await;
     let mut live = staged.clone();

@@ -54,6 +54,9 @@ fn describe_identity(app: &AppPlan<'_>, live: &LiveCluster) -> Vec<String> {
     if let Some(existing) = app.existing() {
         if existing.app.name != saved.name {
             sentences.push(format!("The app is now called {}, and keeps that name.", existing.app.name));
+            if live.apps.iter().any(|it| it.app.name == saved.name) {
+                sentences.push(format!("It is NOT the app that is now called {}.", saved.name));
+            }
         }
         if existing.team != *team {
             sentences.push(format!("The app now belongs to the team {}, and stays there.", existing.team));

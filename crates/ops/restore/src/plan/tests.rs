@@ -450,6 +450,18 @@ fn the_plan_names_everything_that_it_replaces_or_spares() {
 }
 
 #[test]
+fn the_plan_warns_if_it_replaces_a_renamed_app_while_another_one_has_the_saved_name() {
+    let case = Case::new(|it| _ = it.add("1", "old", "web", &[]).namesake("web"));
+
+    let planned = case.with_plan(|plan| plan.describe(&case.live)).apps.remove(0);
+
+    assert_eq!(
+        planned.details[..2],
+        ["The app is now called old, and keeps that name.", "It is NOT the app that is now called shop."]
+    );
+}
+
+#[test]
 fn the_plan_names_the_volumes_of_an_app_that_is_new_here() {
     let case = Case::new(|it| {
         let volume = SavedVolume { job_type: "web".into(), number: 1, path: "/data".into(), ..SavedVolume::default() };
