@@ -186,6 +186,8 @@ impl JobPlan {
         let release =
             store::release::current_of(&mut sql, &record).await?.filter(|release| !release.artifact_ids.is_empty());
         let release = release.ok_or_else(|| invalid("", "the app has no code yet"))?;
+        // The variables of the process type override those of the release, so they need the present passwords too.
+        let release = AppData::of(&mut sql, &record).await?.add_to(release);
         drop(sql);
 
         let ProcessType { resources, env, .. } = release.processes.get(kind).cloned().unwrap_or_default();
