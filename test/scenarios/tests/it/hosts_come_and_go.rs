@@ -17,7 +17,7 @@ use crate::users_push_code::{Repository, assert_contains};
 
 const PAGE: &str = include_str!("../../../../docs/operations/hosts.md");
 /// Serves the list of its starts from its volume.
-const DIARY: &str = "echo start >>/data/index.html; exec httpd -f -p 8080 -h /data";
+pub(crate) const DIARY: &str = "echo start >>/data/index.html; exec httpd -f -p 8080 -h /data";
 
 /// Works on the first host, whose router also gets all requests.
 struct Operator<'a> {
@@ -317,7 +317,7 @@ fn first_of_five_hosts() -> Platform {
     platform
 }
 
-fn create_app(platform: &Platform, name: &str, script: &str, volumes: Value) -> (App, Release) {
+pub(crate) fn create_app(platform: &Platform, name: &str, script: &str, volumes: Value) -> (App, Release) {
     let app = platform.create_app(name).unwrap();
     let mut web = Platform::web(&app, script);
     web["volumes"] = volumes;

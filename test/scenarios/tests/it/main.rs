@@ -33,6 +33,7 @@ mod disks_fill_up;
 mod disks_stall;
 mod dockerfiles_are_built;
 mod documented_commands_work;
+mod drains_lose_their_target;
 mod everyday_commands_lose_nothing;
 mod everyday_commands_work;
 mod everyday_repositories_deploy;

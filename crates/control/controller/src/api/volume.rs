@@ -11,6 +11,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use chrono::{DateTime, Utc};
 use flynn_core::auth::{Authorized, Permission};
+use flynn_core::hosts::{self, Host};
 use flynn_core::{ApiState, volumes};
 use flynn_endpoints::{Endpoints, Input};
 use flynn_store as store;
@@ -19,6 +20,7 @@ use flynn_store::{Error, HasUuid as _, Result, invalid};
 use flynn_types::access::Action;
 use flynn_types::controller::{DETACHED, EventType, Volume};
 use flynn_types::error::ApiError;
+use flynn_types::roster::moving_tag;
 
 use super::watch::{self, Watchable};
 
@@ -140,6 +142,7 @@ async fn attach(
 ) -> Result<Json<Volume>> {
     let number = number.parse::<u16>().ok().map(u32::from).filter(|number| *number != DETACHED);
     let number = number.ok_or_else(|| invalid("number", "must be the number of a job, from 1"))?;
+    let hosts = hosts::all_if_any(&api).await?;
     let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app.id).await?;
     let volumes = volumes::managed(change.sql(), &app).await?;
@@ -150,11 +153,13 @@ async fn attach(
     if volume.job_id.is_some() && volume.number().is_some_and(|its| its != number && its != DETACHED) {
         return Err(ApiError::conflict(format!("another job uses volume {id}: scale it down first")).into());
     }
+    check_not_moving(&hosts, &id)?;
 
     // In this order, the scheduler never sees the job without a volume.
     let attached = store::volume::set_number(change.sql(), &id, number).await?;
     change.emit(volumes::event(&attached));
     for other in volumes.iter().filter(|other| other.id != id && other.owner() == attached.owner()) {
+        check_not_moving(&hosts, &other.id)?;
         if other.path == attached.path {
             let detached = store::volume::set_number(change.sql(), &other.id, DETACHED).await?;
             change.emit(volumes::event(&detached));
@@ -166,4 +171,14 @@ async fn attach(
     }
     change.commit().await?;
     Ok(Json(attached))
+}
+
+/// A drain's copy keeps the number that its volume had when the copying began, so the move would undo a change.
+fn check_not_moving(hosts: &[Host], volume_id: &str) -> Result<()> {
+    let tag = moving_tag(volume_id);
+    if hosts.iter().any(|host| host.tags.contains_key(&tag)) {
+        let text = format!("volume {volume_id} is moving to another host: try again when the drain has ended");
+        return Err(ApiError::conflict(text).into());
+    }
+    Ok(())
 }

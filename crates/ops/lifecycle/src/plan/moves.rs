@@ -2,6 +2,9 @@
 //!
 //! The state of a move is in host tags, which also keep jobs from the volumes. A source's tag names the target and the
 //! copy, and says when all copies are complete. A copy is tagged before it exists; deleting that tag commits the move.
+//!
+//! The scheduler gives a job the newest of its volumes, which is the copy from the moment it exists. A move that is given up
+//! therefore decommissions its copies, even if their host is down.
 
 use flynn_types::controller::Volume;
 use flynn_types::roster::{MOVING_TAG_PREFIX, moving_tag};
@@ -14,6 +17,8 @@ use crate::view::{Host, View};
 const INCOMPLETE: &str = "incomplete";
 const COPYING: &str = "copying";
 const COPIED: &str = "copied";
+/// A tag with this stage names no target, so that a daemon of an earlier release gives the move up too.
+const ABANDONED: &str = "abandoned";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
@@ -21,7 +26,7 @@ pub(crate) struct Move {
     pub(crate) target: String,
     /// The id of each volume with that of its copy.
     pub(crate) volumes: Vec<(String, String)>,
-    is_copied: bool,
+    stage: String,
 }
 
 /// Returns the first step of the next move, if the host has volumes that need one.
@@ -47,7 +52,7 @@ pub(super) fn begin(view: &View, source: &str) -> Option<Step> {
 
     let volumes =
         of_type().filter(is_here).map(|volume| (volume.id.clone(), uuid::Uuid::new_v4().to_string())).collect();
-    let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, is_copied: false };
+    let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, stage: COPYING.to_owned() };
     Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(COPYING)))
 }
 
@@ -84,7 +89,7 @@ impl Move {
                 source: id.to_owned(),
                 target: target.to_owned(),
                 volumes: Vec::new(),
-                is_copied: stage == COPIED,
+                stage: stage.to_owned(),
             };
             current.get_or_insert_with(new).volumes.push((volume.to_owned(), copy.to_owned()));
         }
@@ -96,8 +101,11 @@ impl Move {
         let sources = || view.volumes.iter().filter(|volume| self.has_source(&volume.id));
         let name = sources().next().map(|volume| view.name(&volume.app_id, &volume.job_type)).unwrap_or_default();
         let (text, target) = (format!("moving {name} to {}", self.target), view.hosts.get(&self.target));
-        let give_up = || Step::tag(format!("{name} stays on {}", self.source), self.tag_sources(""));
-        if !self.is_copied {
+        let give_up = || self.give_up(view, &name);
+        if self.stage == ABANDONED {
+            return give_up();
+        }
+        if self.stage != COPIED {
             if !may_copy || !target.is_some_and(|target| target.takes_jobs) {
                 return give_up();
             }
@@ -119,7 +127,9 @@ impl Move {
             };
         };
         let copies = || self.volumes.iter().map(|(_, copy)| copy);
-        if !copies().all(|copy| target.has_volume(copy)) {
+        // A deposed leader may still have completed a copy that the next one had given up.
+        let is_given_up = |copy: &str| view.volumes.iter().any(|it| it.id == copy && it.decommissioned_at.is_some());
+        if copies().any(|copy| !target.has_volume(copy) || is_given_up(copy)) {
             return give_up();
         }
         // The scheduler writes these records. If it did not know the copies, the job would get an empty volume.
@@ -132,6 +142,21 @@ impl Move {
         match sources().find(|volume| volume.decommissioned_at.is_none()) {
             Some(volume) => Step::decommission(text, volume),
             None => Step::tag(format!("{name} has moved to {}", self.target), self.tag_sources("")),
+        }
+    }
+
+    /// Returns the next step that leaves the volumes on their source.
+    fn give_up(&self, view: &View, name: &str) -> Step {
+        let text = format!("{name} stays on {}", self.source);
+
+        // Once its source is decommissioned, a copy is all that the job has.
+        let is_live = |id: &str| view.live_volumes().any(|volume| volume.id == id);
+        let is_needless = |it: &&Volume| self.volumes.iter().any(|(source, copy)| *copy == it.id && is_live(source));
+        match view.live_volumes().find(is_needless) {
+            None => Step::tag(text, self.tag_sources("")),
+            Some(copy) if self.stage == ABANDONED => Step::decommission(text, copy),
+            // This comes first, because a target that returns must not complete a copy that is decommissioned.
+            Some(_) => Step::tag(text, Self { target: String::new(), ..self.clone() }.tag_sources(ABANDONED)),
         }
     }
 

@@ -231,6 +231,50 @@ fn a_move_waits_for_a_target_that_may_have_newer_data() {
 }
 
 #[test]
+fn the_target_dies_during_the_copy_and_the_app_keeps_only_its_old_volume() {
+    for steps_before_the_return in [1, 2, 3] {
+        let mut view = with_box();
+        run(&mut view, 2);
+        let interrupted = Move::current("a", &view.hosts["a"]).unwrap();
+        let copy = interrupted.volumes[0].1.clone();
+        apply(&mut view, Action::SetTags(interrupted.marks().0));
+        add_volume(&mut view, "b", &copy, "box", "web");
+
+        let target = view.hosts.remove("b").unwrap();
+        run(&mut view, steps_before_the_return);
+        view.hosts.insert("b".into(), target);
+        run(&mut view, 3 - steps_before_the_return);
+
+        let live: Vec<_> = view.live_volumes().filter(|volume| volume.app_id == "box").map(|it| &it.id).collect();
+        assert_eq!(live, ["data"], "after {steps_before_the_return} steps");
+        assert_eq!(usable(&view), ["a"]);
+        assert_eq!(abandoned_copy(&view), Some(Action::DiscardCopy { host: "b".into(), volume: copy }));
+    }
+}
+
+#[test]
+fn the_target_returns_with_an_empty_disk_and_the_app_keeps_only_its_old_volume() {
+    let mut view = with_box();
+    run(&mut view, 3);
+    host(&mut view, "b").volumes.clear();
+    host(&mut view, "b").tags.clear();
+    set_draining(&mut view, "a", false);
+
+    assert_eq!((run(&mut view, 9).as_str(), usable(&view)), ("", vec!["a"]));
+}
+
+#[test]
+fn a_deposed_leader_completes_a_copy_that_was_given_up_and_the_app_keeps_its_old_volume() {
+    let mut view = with_box();
+    run(&mut view, 3);
+    let copy = view.volumes.last().unwrap().id.clone();
+    apply(&mut view, Action::Decommission { app: "box".into(), volume: copy });
+    set_draining(&mut view, "a", false);
+
+    assert_eq!((run(&mut view, 9).as_str(), usable(&view)), ("", vec!["a"]));
+}
+
+#[test]
 fn a_copy_that_its_move_has_left_behind_is_discarded() {
     let mut view = with_box();
     run(&mut view, 3);
