@@ -43,9 +43,28 @@ impl Round<'_> {
         result
     }
 
+    /// Returns those of the apps whose deployment in this round has succeeded.
+    pub(super) async fn deployed_apps(&self, notes: &Notes, app_ids: &[String]) -> Result<Vec<String>> {
+        let mut sql = self.api.sql().await?;
+        let mut deployed = Vec::new();
+        for app_id in app_ids {
+            let Some(id) = notes.deployments.get(&self.key(app_id)) else { continue };
+            let deployment = store::deployment::get(&mut sql, DeploymentUuid::parse(id)?).await?;
+            if deployment.status == Some(DeploymentStatus::Complete) {
+                deployed.push(app_id.clone());
+            }
+        }
+        Ok(deployed)
+    }
+
+    /// Returns the key under which the notes have an app's deployment of this round.
+    fn key(&self, app_id: &str) -> String {
+        format!("{} {app_id}", self.name)
+    }
+
     /// Returns `None` for an app that has no release, or that was deleted meanwhile.
     async fn begin(&self, notes: &mut Notes, app_id: &str) -> Result<Option<DeploymentUuid>> {
-        let key = format!("{} {app_id}", self.name);
+        let key = self.key(app_id);
         if let Some(id) = notes.deployments.get(&key) {
             return Ok(Some(DeploymentUuid::parse(id)?));
         }

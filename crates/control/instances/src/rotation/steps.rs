@@ -136,7 +136,13 @@ impl<'a> Rotation<'a> {
         let _ = self.round(INTERIM, String::new()).restart(&mut self.notes, &started).await; // only its end matters
 
         let interim = [database.credentials.interim.clone()];
-        let switched = apps::apps_of(&apps::jobs_with(self.api, &database.resource.apps, &interim).await?);
+        let mut switched = apps::apps_of(&apps::jobs_with(self.api, &database.resource.apps, &interim).await?);
+
+        // A sleeping app has no job, but the scheduler would wake it with the interim user.
+        switched.extend(self.round(INTERIM, String::new()).deployed_apps(&self.notes, &started).await?);
+        switched.sort();
+        switched.dedup();
+
         let round = self.round("undo", format!("Undo the rotation of the password of {}", database.engine.provider));
         round.restart(&mut self.notes, &switched).await
     }

@@ -72,6 +72,7 @@ fn a_developer_leaves_under_load_and_two_teams_stay_apart() {
 
 mod slow {
     use super::*;
+    use crate::databases::wait_for_output;
     use crate::everyday_commands_lose_nothing::STEPS_VAR;
 
     #[test]
@@ -100,13 +101,42 @@ mod slow {
         assert_eq!(crate::databases::psql(&operator, "shop", "TABLE orders"), "7");
     }
 
+    #[test]
+    fn a_sleeping_app_wakes_with_a_password_that_works_after_its_rotation_was_cancelled() {
+        let platform = cluster(ClusterOptions::default(), &["postgres-17"], None);
+        let user = User::at(&platform).unwrap();
+        let operator = Repository::new(&platform, &user, "operator");
+        start_app(&platform, &operator, "default", "shop");
+        // With this variable, the page logs in at the database.
+        operator.run("flynn -a shop env set ORDERS=yes");
+
+        // The rotation waits for this job after it has deployed the app with the interim user.
+        operator.run("flynn -a shop sleep after 1s; flynn -a shop run --detached sleep 600");
+        wait_for_output(&operator, "flynn -a shop ps -t run 2>/dev/null | grep -c ' up '", "1");
+        let earlier = platform.call(Method::GET, "/apps/shop/release", json!(null)).unwrap();
+        operator.run("flynn -a shop resource rotate -y postgres >../rotation 2>&1 </dev/null &");
+        let is_deployed = || {
+            let deployments = platform.call(Method::GET, "/apps/shop/deployments", json!(null)).unwrap();
+            let newest = &deployments[0];
+            let is_complete = newest["old_release"] == earlier["id"] && newest["status"] == "complete";
+            is_complete.then_some(()).ok_or(deployments)
+        };
+        wait_until(CHANGE_TIMEOUT, "the app has the interim user", is_deployed).unwrap();
+        wait_for_output(&operator, "flynn -a shop ps -q -t web 2>/dev/null", "");
+
+        operator.run("flynn -a shop operation cancel");
+
+        // These requests keep the woken job awake, so a job with the interim user would never be replaced.
+        platform.wait_for_response("shop", r#""orders""#, CHANGE_TIMEOUT).unwrap();
+    }
+
     fn a_release_command_ends_at_the_time_limit(shell: &Repository<'_>) {
         shell.commit("index.html", "hanging");
         shell.commit("Procfile", "release: while :; do echo migrating; sleep 1; done\n");
         shell.run("flynn team create slow; flynn team quota slow build-minutes=1; flynn create --team slow hanging");
 
         crate::users_push_code::assert_contains(&shell.refused("git push flynn main"), &["time limit of 1 min"]);
-        crate::databases::wait_for_output(shell, "flynn ps -q", "");
+        wait_for_output(shell, "flynn ps -q", "");
     }
 
     #[test]
