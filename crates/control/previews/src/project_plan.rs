@@ -135,8 +135,7 @@ async fn order<'a>(sql: &mut PgConnection, parent: &'a Parent, notes: &Notes) ->
         followed.ok_or_else(|| invalid("", "the project no longer follows this repository"))?;
 
     let ids: Vec<_> = parent.apps().iter().map(|owned| owned.id).collect();
-    let databases: Vec<_> =
-        store::attachment::of_apps(sql, &ids).await?.into_iter().map(|stored| stored.attachment).collect();
+    let databases = store::attachment::of_apps(sql, &ids).await?;
 
     // The project's value for previews must not be replaced by the real value, which its apps have.
     let mut settings = parent.settings.clone();

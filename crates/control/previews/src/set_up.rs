@@ -13,6 +13,7 @@ use flynn_core::operations::{request_error, run_step};
 use flynn_core::{ApiState, releases, resources};
 use flynn_job_options::NO_DEFAULT_ROUTE;
 use flynn_operations::{Attempt, Kind, NewOperation, StepError};
+use flynn_store::attachment::Link;
 use flynn_store::{self as store, AppUuid, HasUuid as _, Result, invalid};
 use flynn_types::controller::{App, Release, ResourceAttachment, ResourceReq};
 use flynn_types::engine::ResourceOptions;
@@ -198,9 +199,11 @@ impl Step<'_> {
 
     /// A preview's first build keeps the limits of this release. A seed also gets the parent's code, for the masking command.
     async fn create_release(&self) -> Result<()> {
-        let databases = self.databases_of(self.notes.parent_id).await?;
         let mut change = self.api.change().await?;
         let app = store::app::lock(change.sql(), &self.app.id).await?;
+        let mut databases = store::attachment::of_apps(change.sql(), &[AppUuid(self.notes.parent_id)]).await?;
+        databases.retain(|stored| stored.link != Link::Detached);
+
         let deployed = store::release::current_of(change.sql(), &self.parent.owned.app).await?.unwrap_or_default();
         let deployed = AppData::of(change.sql(), &self.parent.owned.app).await?.with_present_passwords(deployed);
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use flynn_next_release::BUILDER;
 use flynn_oci::AUTH_CONFIG;
-use flynn_types::controller::{ProcessType, Release, ResourceAttachment};
+use flynn_store::attachment::StoredAttachment;
+use flynn_types::controller::{ProcessType, Release};
 use flynn_types::preview::{PreviewSettings, VARIABLE_PREFIX};
 
 type Env = BTreeMap<String, String>;
@@ -18,7 +19,7 @@ const MIN_PASSWORD_LEN: usize = 8;
 pub(crate) fn inherited(
     settings: &PreviewSettings,
     parent: &Env,
-    databases: &[ResourceAttachment],
+    databases: &[StoredAttachment],
     is_fork: bool,
 ) -> Env {
     let mut env = parent.clone();
@@ -28,7 +29,7 @@ pub(crate) fn inherited(
 }
 
 /// Returns the variables that people have named for previews.
-pub(crate) fn named(settings: &PreviewSettings, parent: &Env, databases: &[ResourceAttachment], is_fork: bool) -> Env {
+pub(crate) fn named(settings: &PreviewSettings, parent: &Env, databases: &[StoredAttachment], is_fork: bool) -> Env {
     if is_fork {
         return Env::new();
     }
@@ -42,13 +43,18 @@ pub(crate) fn named(settings: &PreviewSettings, parent: &Env, databases: &[Resou
     }
 
     // With the address of the parent's database, the masking command would destroy the real data.
-    for (provided, secret) in databases.iter().flat_map(ResourceAttachment::variables) {
+    for (provided, secret) in databases.iter().flat_map(|stored| stored.attachment.variables()) {
         env.remove(&provided);
         if ["PASSWORD", "PWD", "URL", "URI"].iter().any(|end| provided.ends_with(end))
             && secret.len() >= MIN_PASSWORD_LEN
         {
             env.retain(|_, value| !value.contains(&secret));
         }
+    }
+
+    // With a read-only address, anybody who can push a branch could read the data without its mask.
+    for password in databases.iter().map(|stored| &stored.credentials.read_only).filter(|it| !it.is_empty()) {
+        env.retain(|_, value| !value.contains(password));
     }
     env
 }
@@ -62,6 +68,10 @@ pub(crate) fn builder(settings: &PreviewSettings, parent: &Release, is_fork: boo
 
 #[cfg(test)]
 mod tests {
+    use flynn_store::attachment::Link;
+    use flynn_store::credentials::Credentials;
+    use flynn_types::controller::ResourceAttachment;
+
     use super::*;
 
     fn env(text: &str) -> Env {
@@ -85,12 +95,19 @@ mod tests {
 
     #[test]
     fn a_preview_gets_only_named_variables_and_never_the_parents_database() {
-        let mut database = ResourceAttachment { is_main: true, ..ResourceAttachment::default() };
-        database.resource.env = env("PGHOST=db PGPASSWORD=0123456789");
-        let parent =
-            env("KEY=live FOR_PREVIEWS_KEY=test MAIL=live THEME=dark PGHOST=db DSN=pg://u:0123456789@db FLYNN_STACK=s");
+        let mut attachment = ResourceAttachment { is_main: true, ..ResourceAttachment::default() };
+        attachment.resource.env = env("PGHOST=db PGPASSWORD=0123456789");
+        let database = StoredAttachment {
+            app_id: String::new(),
+            attachment,
+            former_names: Vec::new(),
+            link: Link::Attached,
+            credentials: Credentials { read_only: "abcdefabcdef".into(), ..Credentials::default() },
+        };
+        let mut parent = env("KEY=live FOR_PREVIEWS_KEY=test MAIL=live THEME=dark FLYNN_STACK=s");
+        parent.extend(env("PGHOST=db DSN=pg://u:0123456789@db REPORTS=pg://ro_u:abcdefabcdef@db"));
         let settings = PreviewSettings {
-            inherit: ["THEME", "PGHOST", "DSN"].map(String::from).into(),
+            inherit: ["THEME", "PGHOST", "DSN", "REPORTS"].map(String::from).into(),
             ..PreviewSettings::default()
         };
 
