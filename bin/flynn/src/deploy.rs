@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) use flynn_controller_client::event_data as data;
 use flynn_controller_client::{Client, DeployError};
 use flynn_types::access::HIDDEN;
-use flynn_types::controller::{DeploymentPhase, DeploymentProgress, NewPendingChange, Release};
+use flynn_types::controller::{DeploymentPhase, DeploymentProgress, NewPendingChange, Release, app_meta};
 use flynn_types::id::ReleaseId;
 
 use crate::context::Context;
@@ -57,6 +57,19 @@ pub(crate) async fn wait_until_idle(controller: &Client, app: &str) -> Result<()
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Fails while the controller refuses deployments because of a restore. It is for commands that change the app before they deploy it.
+pub(crate) async fn check_not_half_restored(controller: &Client, app: &str) -> Result<(), Failure> {
+    if controller.app(app).await?.is_none_or(|app| !app.is_half_restored()) {
+        return Ok(());
+    }
+
+    let mark = app_meta::UNFINISHED_RESTORE;
+    Err(Failure::new(format!(
+        "the restore of {app} is unfinished: wait for its end. If it was interrupted, have an administrator repeat \
+         `flynn cluster restore`, or keep the app as it is with `flynn -a {app} meta unset {mark}`"
+    )))
 }
 
 /// Returns whether the command has to collect its change instead of deploying it. An app without jobs gets a release even with

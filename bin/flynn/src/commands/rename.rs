@@ -18,6 +18,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let app = context.app()?;
     let controller = context.controller().await?;
     let Some(old) = controller.app(app).await? else { return Err(deploy::app_not_found(&controller, app).await) };
+    deploy::check_not_half_restored(&controller, app).await?;
+
     let new = controller.rename_app(&old.id, arguments.value("<name>").unwrap_or_default()).await?;
     output::message(&format!("Renamed {} to {}.", old.name, new.name));
 

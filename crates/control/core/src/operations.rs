@@ -52,8 +52,8 @@ pub fn check_not_half_restored(app: &App) -> Result<()> {
 
     let (name, mark) = (&app.name, app_meta::UNFINISHED_RESTORE);
     let text = format!(
-        "the restore of {name} is unfinished: wait for its end. If it was interrupted, have it repeated, or keep the app \
-         as it is with `flynn -a {name} meta unset {mark}`"
+        "the restore of {name} is unfinished: wait for its end. If it was interrupted, have an administrator repeat \
+         `flynn cluster restore`, or keep the app as it is with `flynn -a {name} meta unset {mark}`"
     );
     Err(ApiError::conflict(text).into())
 }

@@ -55,6 +55,10 @@ pub enum ReceiveError {
     TimeLimit(u64),
     #[error("a later push has overtaken this one, so this code is not deployed")]
     Overtaken,
+    #[error(
+        "a restore of the app has stopped this push: if you still want this code, push again when the restore has ended"
+    )]
+    StoppedByRestore,
     #[error("the release command failed with exit status {0}: the app is unchanged")]
     ReleasePhase(i32),
     #[error(transparent)]

@@ -60,7 +60,13 @@ pub(crate) async fn run(
         return Err(ReceiveError::Component(app.name));
     }
 
-    let received = build_and_deploy(config, &app, request, out, cancelled).await;
+    let mut received = build_and_deploy(config, &app, request, out, cancelled).await;
+    // The exit status of a job that a restore has stopped would send people looking for a fault in their code.
+    let has_failed_job = matches!(received, Err(ReceiveError::Build(_) | ReceiveError::ReleasePhase(_)));
+    if has_failed_job && matches!(config.controller.app(&app.id).await, Ok(Some(app)) if app.is_half_restored()) {
+        received = Err(ReceiveError::StoppedByRestore);
+    }
+
     let mut text = out.transcript();
     if let Err(err) = &received {
         text.extend_from_slice(format!("ERROR: {}\n", flynn_types::error::with_causes(err)).as_bytes());

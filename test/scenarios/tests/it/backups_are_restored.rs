@@ -88,7 +88,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     a_second_restore_of_the_app_is_refused(&site, &backup);
     start_a_push_with_an_endless_migration(&site);
     a_restore_is_interrupted(&platform, &user, &backup);
-    assert_contains(&site.refused("flynn env set COLOUR=green"), &["the restore of site is unfinished"]);
+    a_half_restored_app_takes_no_changes(&site);
     site.run("flynn maintenance on; flynn cron remove 1; flynn cron add @monthly echo report; flynn run -d sleep 1000");
     let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]);
     assert_eq!(site.run("flynn maintenance; flynn cron | grep -c report; flynn ps -q -t run"), "on\n1\n");
@@ -119,9 +119,27 @@ fn start_a_push_with_an_endless_migration(site: &Repository<'_>) {
     site.run("git reset -q --hard HEAD~");
 }
 
+fn a_half_restored_app_takes_no_changes(site: &Repository<'_>) {
+    let state = "flynn -a site resource | wc -l";
+    let before = site.run(state);
+
+    let changes = [
+        "env set COLOUR=green",
+        "resource add postgres --as LATE",
+        "resource attach BIRDS --as OWLS",
+        "volume add web /data",
+        "rename late",
+    ];
+    for change in changes {
+        assert_contains(&site.refused(&format!("flynn {change}")), &["the restore of site is unfinished"]);
+    }
+
+    assert_eq!(site.run(state), before);
+}
+
 fn the_restore_has_ended_the_push(site: &Repository<'_>) {
     wait_for_output(site, "tail -n 1 ../push", "status 1");
-    assert_contains(&site.run("cat ../push"), &["the release command failed"]);
+    assert_contains(&site.run("cat ../push"), &["a restore of the app has stopped this push"]);
 }
 
 fn no_live_data_was_lost(user: &User<'_>, site: &Repository<'_>, output: &str) {

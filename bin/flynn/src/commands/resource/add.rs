@@ -29,6 +29,7 @@ pub(super) async fn run(
     if !name.is_empty() {
         attachments(controller, app).await?;
     }
+    deploy::check_not_half_restored(controller, app).await?;
     let is_postponed = deploy::is_postponed(controller, app, arguments).await?;
 
     // One after another, because the order decides which resource gets DATABASE_URL.

@@ -24,6 +24,7 @@ pub(super) async fn run(controller: &Client, app: &str, arguments: &Arguments) -
     let present_name = present.iter().find(|it| it.resource.id == *id).map_or("", |it| it.name.as_str());
     let is_renamed = !present_name.is_empty() && !name.is_empty() && !name.eq_ignore_ascii_case(present_name);
 
+    deploy::check_not_half_restored(controller, app).await?;
     if deploy::is_postponed(controller, app, arguments).await? {
         controller.attach_resource(app, &resource, name, false).await?;
         let description = format!("Attach {}", label(&find(controller, app, id).await?));

@@ -65,6 +65,7 @@ pub(super) async fn add(controller: &Client, app: &str, arguments: &Arguments) -
         )));
     }
 
+    deploy::check_not_half_restored(controller, app).await?;
     let is_postponed = deploy::is_postponed(controller, app, arguments).await?;
     if stored(controller, app, &mount).await?.is_none() {
         output::message(&format!("The volume hides any files that the app's code has at {path}."));
