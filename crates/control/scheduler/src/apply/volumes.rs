@@ -18,13 +18,14 @@ impl World {
         }
     }
 
-    /// Marks the temporary volumes that a host no longer lists as destroyed. A host deletes them while it boots, when nobody
-    /// follows its events. Other volumes keep their state, because a disk that is missing now may come back.
+    /// Marks the temporary and the decommissioned volumes that a host no longer lists as destroyed. Nobody follows the events
+    /// of a host while it boots, which is when it deletes temporary volumes, and when a drain deletes its abandoned copies.
+    /// Other volumes keep their state, because a disk that is missing now may come back.
     pub(super) fn notice_deleted_volumes(&mut self, host: &HostId, requested_at: Time, listed: &[VolumeInfo]) {
         let listed: HashSet<&str> = listed.iter().map(|info| info.id.as_str()).collect();
         let is_deleted = |volume: &&Volume| {
             let is_expected = volume.state == VolumeState::Created && volume.last_seen < requested_at;
-            volume.delete_on_stop && is_expected && !listed.contains(volume.id.as_str())
+            !volume.is_reusable() && is_expected && !listed.contains(volume.id.as_str())
         };
 
         let deleted = self.volumes.on_host(host).filter(is_deleted);

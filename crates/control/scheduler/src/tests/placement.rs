@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use flynn_types::controller::VolumeState;
 use flynn_types::resource::{ResourceType, Resources};
 use flynn_types::router::{Route, StreamEvent, StreamEventKind};
 
 use super::cluster::{Cluster, data, formation, omni, tagged, with};
+use super::hosts::{power_cut, reconnect};
 use crate::world::{FormationKey, ResourceAmounts};
 use crate::{Action, Event};
 
@@ -381,6 +383,25 @@ fn a_decommissioned_volume_is_replaced_by_an_empty_one() {
     cluster.crash(&host, job);
     cluster.settle();
     assert_ne!(volumes(&cluster, "pg", "r1"), volume);
+}
+
+#[test]
+fn the_abandoned_copy_of_a_drain_is_recorded_as_destroyed_though_its_host_was_not_followed() {
+    let mut cluster = Cluster::new(1);
+    cluster.put(data(formation("pg", "r1", &[("db", 2)]), "db"));
+    cluster.settle();
+    let copy = cluster.controller.volumes.keys().next().unwrap().clone();
+
+    power_cut(&mut cluster, "host1");
+    cluster.run(Duration::from_secs(15));
+    decommission(&mut cluster, &copy);
+    cluster.host("host1").volumes.clear();
+    reconnect(&mut cluster, "host1");
+    cluster.run(Duration::from_secs(120));
+
+    let destroyed = cluster.controller.volumes.values().filter(|volume| volume.state == VolumeState::Destroyed);
+    let destroyed: Vec<_> = destroyed.map(|volume| &volume.id).collect();
+    assert_eq!(destroyed, [&copy], "the disk of the other volume may come back");
 }
 
 /// A host that only hangs may still create the volume. It would then be newer than a replacement, and take its place.
