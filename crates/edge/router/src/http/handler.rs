@@ -104,6 +104,11 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
         return Decision::Challenge(body.clone());
     }
     if let Some(route) = snapshot.table.find(context.origin.port_key, &name, path) {
+        let is_private = |route: &Arc<HttpRoute>| route.policy.as_ref().is_some_and(|policy| policy.is_private());
+        if snapshot.table.could_reach_another(context.origin.port_key, &name, path, is_private) {
+            shared.metrics.requests_refused.inc();
+            return Decision::Page(Reason::Refused(Refusal::Malformed("the path could mean a restricted one")));
+        }
         return decide_for_route(context, Arc::clone(route), request, host);
     }
     if path == HEALTH_PATH {

@@ -31,6 +31,11 @@ impl Policy {
         }
     }
 
+    /// Whether the route keeps some visitors out.
+    pub(super) fn is_private(&self) -> bool {
+        self.networks.is_some() || !self.users.is_empty()
+    }
+
     pub(super) fn allows_client(&self, settings: &Settings, peer: IpAddr, headers: &HeaderMap) -> bool {
         let Some(networks) = &self.networks else { return true };
         client_address(settings, peer, headers)

@@ -115,6 +115,18 @@ impl<T> Table<T> {
         site.deepest(&decoded(path)).map(|(_, route)| route)
     }
 
+    /// Returns whether a backend could read `path` as that of a private route other than the one that [`Self::find`] returns.
+    pub(crate) fn could_reach_another(
+        &self,
+        port: u16,
+        host: &str,
+        path: &str,
+        is_private: impl Fn(&T) -> bool,
+    ) -> bool {
+        let Some(site) = self.site(port, host).filter(|site| site.has_paths()) else { return false };
+        site.could_reach_another(path, &|(_, route)| is_private(route))
+    }
+
     /// The `/` route of the domain that a host belongs to.
     pub fn domain(&self, port: u16, host: &str) -> Option<&T> {
         self.site(port, host)?.value.as_ref().map(|(_, route)| route)

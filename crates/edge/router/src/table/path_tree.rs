@@ -17,21 +17,71 @@ impl<T> Default for Node<T> {
 }
 
 /// Returns the non-empty segments of a path.
-pub(super) fn segments(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn segments(path: &str) -> impl Iterator<Item = &str> + Clone {
     path.split('/').filter(|segment| !segment.is_empty())
+}
+
+/// Reads a segment as lenient servers do: a backslash separates segments too, and a semicolon begins parameters.
+fn lenient_segments(segment: &str) -> impl Iterator<Item = &str> + Clone {
+    let names = segment.split('\\').map(|part| part.split_once(';').map_or(part, |(name, _)| name));
+    names.filter(|name| !name.is_empty())
+}
+
+/// Returns whether an encoded segment has a slash or a backslash after a semicolon.
+fn has_separator_in_parameters(segment: &str) -> bool {
+    segment.split_once(';').is_some_and(|(_, parameters)| decoded(parameters).contains(['/', '\\']))
 }
 
 impl<T> Node<T> {
     /// Returns the value of the longest prefix of `path`, which must be decoded.
     pub(super) fn deepest(&self, path: &str) -> Option<&T> {
+        self.deepest_node(path).0.value.as_ref()
+    }
+
+    /// Returns the node of that value, and the number of segments that lead to it.
+    fn deepest_node(&self, path: &str) -> (&Self, usize) {
         let mut node = self;
-        let mut found = node.value.as_ref();
-        for segment in segments(path) {
+        let mut found = (self, 0);
+        for (index, segment) in segments(path).enumerate() {
             let Some(next) = node.children.get(segment) else { break };
             node = next;
-            found = node.value.as_ref().or(found);
+            if node.value.is_some() {
+                found = (node, index + 1);
+            }
         }
         found
+    }
+
+    /// Returns whether a server could read the encoded `path` as that of a private value other than the deepest one.
+    pub(super) fn could_reach_another(&self, path: &str, is_private: &impl Fn(&T) -> bool) -> bool {
+        let has_unclear_parameters = segments(path).any(has_separator_in_parameters);
+        let path = &*decoded(path);
+        let (deepest, depth) = self.deepest_node(path);
+
+        // Servers differ in how they resolve dots and where they end parameters, so such a path could lead anywhere.
+        let has_dots = segments(path).flat_map(lenient_segments).any(|segment| segment == "." || segment == "..");
+        if has_dots || has_unclear_parameters {
+            return self.has_private_except(deepest, is_private);
+        }
+        deepest.passes_private(segments(path).skip(depth).flat_map(lenient_segments), is_private)
+    }
+
+    fn has_private_except(&self, exception: &Self, is_private: &impl Fn(&T) -> bool) -> bool {
+        let is_match = !std::ptr::eq(self, exception) && self.value.as_ref().is_some_and(is_private);
+        is_match || self.children.values().any(|child| child.has_private_except(exception, is_private))
+    }
+
+    /// Returns whether the segments lead past a private value below this node, if capitals make no difference.
+    fn passes_private<'a>(
+        &self,
+        mut segments: impl Iterator<Item = &'a str> + Clone,
+        is_private: &impl Fn(&T) -> bool,
+    ) -> bool {
+        let Some(segment) = segments.next() else { return false };
+        let mut children = self.children.iter().filter(|(name, _)| name.eq_ignore_ascii_case(segment));
+        children.any(|(_, child)| {
+            child.value.as_ref().is_some_and(is_private) || child.passes_private(segments.clone(), is_private)
+        })
     }
 
     /// Returns the entry for a path, creating it if needed.
@@ -60,27 +110,9 @@ impl<T> Node<T> {
     }
 }
 
-/// Percent-decodes a path. Keeps malformed escapes, and returns the input if the result is not UTF-8.
+/// Percent-decodes a path. Keeps malformed escapes, and replaces bytes that are not UTF-8.
 pub(super) fn decoded(path: &str) -> Cow<'_, str> {
-    if !path.contains('%') {
-        return Cow::Borrowed(path);
-    }
-    let mut bytes = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
-    while let Some((&byte, after)) = rest.split_first() {
-        let digit = |at: usize| after.get(at).and_then(|digit| char::from(*digit).to_digit(16));
-        match (byte, digit(0), digit(1)) {
-            (b'%', Some(high), Some(low)) => {
-                bytes.push(u8::try_from(high * 16 + low).expect("two hexadecimal digits are a byte"));
-                rest = &after[2..];
-            }
-            _ => {
-                bytes.push(byte);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8(bytes).map_or(Cow::Borrowed(path), Cow::Owned)
+    percent_encoding::percent_decode_str(path).decode_utf8_lossy()
 }
 
 #[cfg(test)]
@@ -130,7 +162,9 @@ mod tests {
 
     #[test]
     fn only_valid_escapes_are_decoded() {
-        for (path, plain) in [("/a%2Fb", "/a/b"), ("/a%2", "/a%2"), ("/%zz", "/%zz"), ("/%ff", "/%ff"), ("/%", "/%")] {
+        for (path, plain) in
+            [("/a%2Fb", "/a/b"), ("/a%2", "/a%2"), ("/%zz", "/%zz"), ("/%61%ff", "/a\u{fffd}"), ("/%", "/%")]
+        {
             assert_eq!(decoded(path), plain);
         }
     }

@@ -1,7 +1,10 @@
 //! Which route a request takes, over real connections. The table itself has its own tests.
 
+use std::sync::Arc;
+
 use flynn_router::source::Change;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RoutePolicy};
+use flynn_types::scaling::ServedPolicy;
 
 use crate::backend::Backend;
 use crate::rig::{Rig, members, route};
@@ -39,6 +42,39 @@ async fn paths_choose_the_service_and_arrive_unstripped() {
         assert_eq!(rig.get_path("foo.bar", path).await, response, "{path}");
     }
     assert!(backends[1].received().iter().any(|seen| seen.target == "/2/x?y=1"));
+}
+
+#[tokio::test]
+async fn a_visitor_cannot_avoid_the_password_of_a_path_by_spelling_it_differently() {
+    let backend = Backend::named("b").await;
+    let routes = ["shop/", "shop/admin/", "shop/admin/help/", "staff/", "staff/help/", "blog/", "blog/admin/"];
+    let rig = Rig::start(routes.map(|id| route(id, "s")).into(), vec![members("s", &[backend.address])]).await;
+    let policy = RoutePolicy { users: vec!["ann:salt:hash".into()], ..RoutePolicy::default() };
+    let policy = ServedPolicy { policy, demand: None };
+    let policies = ["shop/admin/", "staff/"].map(|id| (id.to_owned(), policy.clone()));
+    rig.apply(Change::Policies(Arc::new(policies.into()))).await;
+
+    for (host, path, status) in [
+        ("shop", "/admin/", 401),
+        ("shop", "//%61dmin/%ff", 401),
+        ("shop", "/x/../admin/", 400),
+        ("shop", "/./admin/", 400),
+        ("shop", "/x/%2e%2E/admin/", 400),
+        ("shop", "/x/..;/admin/", 400),
+        ("shop", "/admin/help/../users", 400),
+        ("shop", "/Admin/", 400),
+        ("shop", "/Admin/HELP", 400),
+        ("shop", "/admin;x=1/users", 400),
+        ("shop", "/;/admin%5Cusers", 400),
+        ("shop", "/;a%2Fb/admin/", 400),
+        ("staff", "/help/../salaries", 400),
+        ("shop", "/admin/help/A;b", 200),
+        ("shop", "/Administration/..x/admin", 200),
+        ("staff", "/help/", 200),
+        ("blog", "/x/../Admin/", 200),
+    ] {
+        assert_eq!(rig.client().await.get(host, path).await.status, status, "{host}{path}");
+    }
 }
 
 #[tokio::test]
