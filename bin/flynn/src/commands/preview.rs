@@ -220,7 +220,15 @@ async fn follow(controller: &Client, app: &str, name: &str) -> Result<(), Failur
         }
 
         let line = match preview.state {
-            PreviewState::Ready => return output::print_line(&preview.url),
+            PreviewState::Ready => {
+                if preview.url.is_empty() {
+                    output::message(&format!(
+                        "{} is ready. Like its parent, it has no route to its web jobs.",
+                        preview.app
+                    ));
+                }
+                return output::print_line(&preview.url);
+            }
             PreviewState::Failed | PreviewState::NeedsApproval => return Err(failure(&preview.detail)),
             PreviewState::Waiting | PreviewState::Deleting if preview.detail.is_empty() => continue,
             PreviewState::Waiting | PreviewState::Deleting => format!("Waiting, because {}", preview.detail),

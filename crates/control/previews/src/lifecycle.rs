@@ -14,7 +14,7 @@ use flynn_types::source::{BuildState, Source, SourceKind};
 use uuid::Uuid;
 
 use crate::parent::Parent;
-use crate::routes::Routes;
+use crate::routes::{Routes, is_public};
 use crate::seeds::Seeds;
 use crate::set_up::{self, Notes};
 use crate::table::{Progress, StoredPreview};
@@ -118,8 +118,10 @@ impl Lifecycle<'_> {
         }
 
         let (mut change, app) = child::begin(self.api, self.parent, &self.preview.name, routes.is_fork).await?;
-        routes.add(&mut change, &self.parent.owned.app, &app).await?;
-        self.preview.progress.url = routes.url_of(change.sql(), &app.name).await?;
+        if is_public(change.sql(), &self.parent.owned.app).await? {
+            routes.add(&mut change, &self.parent.owned.app, &app).await?;
+            self.preview.progress.url = routes.url_of(change.sql(), &app.name).await?;
+        }
         Ok((change, app))
     }
 

@@ -175,6 +175,20 @@ async fn the_preview_of_a_grpc_server_gets_its_requests_in_the_same_protocol() {
 }
 
 #[tokio::test]
+async fn the_preview_of_an_app_without_routes_is_not_public_either() {
+    let shop = Shop::with_previews(json!({})).await;
+    let controller = &shop.company.controller;
+    shop.company.execute("UPDATE http_routes SET deleted_at = now() WHERE service = 'shop-web'").await;
+
+    controller.post(PREVIEWS, &json!({ "branch": "cart" })).await.says(200, "cart");
+    shop.shows("building").await;
+
+    let routes: Value = controller.get("/apps/shop-cart/routes").await.json();
+    assert_eq!(routes, json!([]));
+    assert!(!controller.get(PREVIEWS).await.text().contains("shop-cart.example.com"));
+}
+
+#[tokio::test]
 async fn a_merge_request_at_gitlab_waits_for_a_free_place_and_expires() {
     let shop = Shop::with_previews(json!({ "max": 1 })).await;
     shop.company.controller.post(PREVIEWS, &json!({ "branch": "cart" })).await.says(200, "cart");
