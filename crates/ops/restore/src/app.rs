@@ -392,9 +392,9 @@ impl<'a> Restore<'a> {
     /// Restores the routes and keeps those added since the backup.
     async fn routes(&self, saved: &SavedApp, app: &App) -> Result<()> {
         let client = &self.cluster.client;
-        let current =
-            client.app_routes(&app.id).await.with_context(|| format!("list the routes of app {}", app.name))?;
-        let mut of_http = current.iter().filter(|route| route.kind == RouteKind::Http).peekable();
+        let listing = || format!("list the routes of app {}", app.name);
+        let current = routes::RouteSnapshot::take(client, &app.id).await.with_context(listing)?;
+        let mut of_http = current.routes.iter().filter(|route| route.kind == RouteKind::Http).peekable();
         let is_in_maintenance = of_http.peek().is_some() && of_http.all(|route| route.maintenance);
 
         for route in routes::desired(&saved.routes, &self.saved.domain, &self.cluster.domain) {
@@ -402,13 +402,13 @@ impl<'a> Restore<'a> {
             let policy = saved.route_policies.get(&route.id);
             let mut route = Route { id: String::new(), ..route };
             copy::adopt_prefix(&mut route.service, &saved.app, app);
-            let set = match current.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
+            let set = match current.routes.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
                 Some(existing) => {
-                    // The operator decides when visitors may write to the restored data.
-                    route.maintenance |= existing.maintenance;
+                    let route = routes::replacement(route, existing);
                     if let Some(policy) = policy {
+                        let policy = routes::replacement_policy(policy, current.policies.get(&existing.id));
                         client
-                            .set_route_policy(&app.id, &existing.id, policy)
+                            .set_route_policy(&app.id, &existing.id, &policy)
                             .await
                             .with_context(|| format!("protect {address}"))?;
                     }
@@ -420,7 +420,8 @@ impl<'a> Restore<'a> {
                     if route.kind == RouteKind::Http {
                         body["maintenance"] = json!(route.maintenance || is_in_maintenance);
                     }
-                    client.create_route_with_policy(&app.id, &body, policy).await.map(drop)
+                    let policy = routes::policy_of_returning(&route, policy, &current);
+                    client.create_route_with_policy(&app.id, &body, policy.as_ref()).await.map(drop)
                 }
             };
             match set {

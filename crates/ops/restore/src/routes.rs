@@ -14,14 +14,35 @@ use crate::report;
 
 /// The routes of an app at one moment.
 pub(crate) struct RouteSnapshot {
-    routes: Vec<Route>,
+    pub(crate) routes: Vec<Route>,
     /// By route id.
-    policies: BTreeMap<String, RoutePolicy>,
+    pub(crate) policies: BTreeMap<String, RoutePolicy>,
 }
 
 impl RouteSnapshot {
     pub(crate) async fn take(client: &Client, app_id: &str) -> Result<Self, ClientError> {
         Ok(Self { routes: client.app_routes(app_id).await?, policies: client.app_route_policies(app_id).await? })
+    }
+
+    /// Returns the restriction that would be undercut by a new HTTP route: that of the route which takes its requests now, or,
+    /// for a new domain, that of an app whose routes are all restricted.
+    fn restriction_for(&self, new: &Route) -> Option<&RoutePolicy> {
+        if new.kind != RouteKind::Http {
+            return None;
+        }
+        let restriction = |route: &Route| self.policies.get(&route.id).filter(|policy| policy.is_private());
+        let http_routes = || self.routes.iter().filter(|route| route.kind == RouteKind::Http);
+
+        let directory = |route: &Route| format!("{}/", route.path.trim_end_matches('/'));
+        let is_above = |route: &&Route| {
+            route.domain == new.domain && route.port == new.port && directory(new).starts_with(&directory(route))
+        };
+        if let Some(above) = http_routes().filter(is_above).max_by_key(|route| route.path.len()) {
+            return restriction(above);
+        }
+
+        let has_open_route = http_routes().any(|route| restriction(route).is_none());
+        http_routes().min_by_key(|route| route.path.len()).filter(|_| !has_open_route).and_then(restriction)
     }
 
     /// Deletes the routes that are newer, and gives the others their settings, certificates and policies back.
@@ -101,6 +122,46 @@ pub(crate) fn desired(saved: &[Route], old_domain: &str, domain: &str) -> Vec<Ro
     routes
 }
 
+/// Returns the saved route with those settings of the existing one that a restore must not take back.
+pub(crate) fn replacement(mut saved: Route, existing: &Route) -> Route {
+    // The operator decides when visitors may write to the restored data.
+    saved.maintenance |= existing.maintenance;
+
+    // The saved certificate may have expired. An update without one keeps the present certificate.
+    if existing.certificate.is_some() || !existing.managed_certificate_domain.is_empty() {
+        saved = saved.without_key();
+        saved.managed_certificate_domain.clone_from(&existing.managed_certificate_domain);
+    }
+
+    // Visitors must not begin to send their passwords over plain HTTP.
+    saved.https_redirect |= existing.https_redirect;
+    saved.hsts = existing.hsts.or(saved.hsts);
+    saved
+}
+
+/// Returns the saved policy, except that a restricted route keeps admitting the same visitors.
+pub(crate) fn replacement_policy(saved: &RoutePolicy, existing: Option<&RoutePolicy>) -> RoutePolicy {
+    let mut policy = saved.clone();
+    if let Some(existing) = existing.filter(|existing| existing.is_private()) {
+        policy.users.clone_from(&existing.users);
+        policy.allowed_networks.clone_from(&existing.allowed_networks);
+    }
+    policy
+}
+
+/// Returns the policy for a saved route that the app no longer has. It must not open what the present routes restrict.
+pub(crate) fn policy_of_returning(
+    route: &Route,
+    saved: Option<&RoutePolicy>,
+    present: &RouteSnapshot,
+) -> Option<RoutePolicy> {
+    let restriction = present.restriction_for(route);
+    if restriction.is_none() || saved.is_some_and(RoutePolicy::is_private) {
+        return saved.cloned();
+    }
+    Some(replacement_policy(&saved.cloned().unwrap_or_default(), restriction))
+}
+
 /// Whether two routes match the same requests.
 pub(crate) fn matches_same_requests(one: &Route, other: &Route) -> bool {
     let path = |route: &Route| route.path.trim_end_matches('/').to_owned();
@@ -167,6 +228,29 @@ mod tests {
             ]
         );
         assert_eq!(desired(&saved, "old.test", "old.test").len(), saved.len());
+    }
+
+    #[test]
+    fn a_removed_route_does_not_return_as_a_way_around_a_newer_password() {
+        let private = RoutePolicy { users: vec!["ann:salt:hash".into()], ..RoutePolicy::default() };
+        let with_id = |domain: &str, path: &str| Route { id: format!("{domain}{path}"), ..http(domain, path) };
+        let policies = [("shop/".to_owned(), private.clone())].into();
+        let mut present = RouteSnapshot { routes: vec![with_id("shop", "/")], policies };
+        let policy = |present: &RouteSnapshot, domain, path| policy_of_returning(&http(domain, path), None, present);
+
+        assert_eq!(policy(&present, "shop", "/api/"), Some(private.clone()));
+        assert_eq!(policy(&present, "www", "/"), Some(private.clone()));
+
+        present.routes.push(with_id("shop", "/help/"));
+        assert_eq!(policy(&present, "shop", "/helpers/"), Some(private));
+        assert_eq!(policy(&present, "shop", "/help/new/"), None);
+        assert_eq!(policy(&present, "www", "/"), None);
+    }
+
+    #[test]
+    fn a_route_keeps_its_newer_redirect_to_https() {
+        let existing = Route { https_redirect: true, ..http("shop", "/") };
+        assert!(replacement(http("shop", "/"), &existing).https_redirect);
     }
 
     #[test]

@@ -77,6 +77,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     site.run("flynn team create web; flynn access move web; flynn access protect; flynn token create deployer");
     site.run("flynn resource add postgres --as BIRDS; flynn pg psql --resource BIRDS -- -c 'CREATE TABLE owls ()'");
     site.run("flynn env set QUEUE=$(flynn env get DATABASE_URL)");
+    site.run(&format!("{}; flynn route add http --compress -c ../cert -k ../key beta.site.test", certificate("First")));
     // A restore watches the app for this long, which leaves time to interrupt it.
     site.run("flynn deployment min-uptime 10");
     let backup = platform.cluster.dir().join("cluster.tar");
@@ -102,6 +103,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     assert_eq!(succeeds(&user, &["-a", "site", "env", "get", "COLOUR"]).text(), "red\n");
     wait_for_page(&platform, "since.demo.localhost", "since");
     no_live_data_was_lost(&user, &site, &restored.stderr);
+    a_newer_password_and_certificate_have_stayed(&platform);
     // The repository was restored too, so this push resends the later commits.
     site.commit("index.html", "after\n");
     site.run("flynn deployment min-uptime 0; git push -q flynn main");
@@ -109,6 +111,20 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
 
     another_team_has_taken_the_name(&site, &backup);
     into_another_cluster(&backup, &site);
+}
+
+/// Returns the command that writes `../cert` and `../key` for `beta.site.test`.
+fn certificate(organization: &str) -> String {
+    format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ../key -out ../cert \
+         -subj /O={organization}/CN=beta.site.test -addext subjectAltName=DNS:beta.site.test"
+    )
+}
+
+fn a_newer_password_and_certificate_have_stayed(platform: &Platform) {
+    let host = platform.cluster.host(0);
+    let request = format!("curl -skv --resolve beta.site.test:443:{} https://beta.site.test/ 2>&1", host.ip());
+    assert_contains(&host.output(["sh", "-c", &request]).unwrap(), &["O=Renewed", "Unauthorized"]);
 }
 
 /// Returns while the release command runs. The push writes its output, and at last its status, to the file `../push`.
@@ -190,6 +206,8 @@ fn everything_changes(platform: &Platform, user: &User<'_>, site: &Repository<'_
     let route = routes.lines().find(|line| line.contains("www.site.test"));
     let route = route.and_then(|line| line.split_whitespace().find(|word| word.starts_with("http/")));
     succeeds(user, &["-a", "site", "route", "remove", route.unwrap()]);
+    site.run(&certificate("Renewed"));
+    site.run("flynn route update beta.site.test --basic-auth bob:s3cret -c ../cert -k ../key");
     let since = Repository::new(platform, user, "since");
     since.commit("index.html", "since\n");
     since.run("flynn create since; git push -q flynn main");
