@@ -3,6 +3,7 @@
 use flynn_core::app_data::AppData;
 use flynn_core::quota::{self, Demand};
 use flynn_core::{ApiState, formations, operations};
+use flynn_next_release::{BUILDER, RELEASE_PHASE};
 use flynn_store::{self as store, Change, HasUuid as _, ReleaseUuid, Result, invalid};
 use flynn_types::access::AuditEntry;
 use flynn_types::controller::{App, Processes, Release};
@@ -15,7 +16,7 @@ use crate::table::{self, Subject};
 /// The name in the timeline and the audit log.
 const AUTHOR: &str = "autoscaler";
 /// These only hold the release command and the limits of builds.
-const TYPES_WITHOUT_JOBS: [&str; 2] = ["release", "slugbuilder"];
+const TYPES_WITHOUT_JOBS: [&str; 2] = [RELEASE_PHASE, BUILDER];
 
 /// Returns the app's current release, or fails if the jobs of this type cannot simply be multiplied.
 pub(crate) async fn scalable_release(sql: &mut PgConnection, app: &App, kind: &str) -> Result<Release> {

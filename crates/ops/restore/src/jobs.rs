@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use flynn_backup::uptime::Uptime;
 use flynn_controller_client::{Client, ClientError};
+use flynn_next_release::{BUILDER, RELEASE_PHASE};
 use flynn_types::controller::{
     App, DEFAULT_DEPLOY_TIMEOUT, Formation, Job, JobState, ResourceAttachment, Volume, VolumeMount,
 };
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A job may exit once because another app, or the rule that lets it reach its new server, is not there yet.
 const MAX_EXITS_PER_JOB: usize = 3;
 /// The process types of one-off and scheduled jobs, of release commands, and of builds.
-const TYPES_WITHOUT_FORMATION: [&str; 3] = ["", "release", "slugbuilder"];
+const TYPES_WITHOUT_FORMATION: [&str; 3] = ["", RELEASE_PHASE, BUILDER];
 
 /// The state of an app just before its switch.
 pub(crate) struct Snapshot {

@@ -43,6 +43,12 @@ impl Round<'_> {
         result
     }
 
+    /// Returns those of the apps whose deployment in this round has begun.
+    pub(super) fn started_apps(&self, notes: &Notes, app_ids: &[String]) -> Vec<String> {
+        let has_begun = |app_id: &&String| notes.deployments.contains_key(&self.key(app_id));
+        app_ids.iter().filter(has_begun).cloned().collect()
+    }
+
     /// Returns those of the apps whose deployment in this round has succeeded.
     pub(super) async fn deployed_apps(&self, notes: &Notes, app_ids: &[String]) -> Result<Vec<String>> {
         let mut sql = self.api.sql().await?;

@@ -131,8 +131,7 @@ impl<'a> Rotation<'a> {
         let database = self.edit(|credentials| credentials.is_on_interim = false).await?;
 
         // A deployment of the step may still be starting jobs.
-        let mut started = database.resource.apps.clone();
-        started.retain(|id| self.notes.deployments.contains_key(&format!("{INTERIM} {id}")));
+        let started = self.round(INTERIM, String::new()).started_apps(&self.notes, &database.resource.apps);
         let _ = self.round(INTERIM, String::new()).restart(&mut self.notes, &started).await; // only its end matters
 
         let interim = [database.credentials.interim.clone()];

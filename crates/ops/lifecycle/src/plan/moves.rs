@@ -15,10 +15,30 @@ use crate::view::{Host, View};
 
 /// The value of a copy's tag.
 const INCOMPLETE: &str = "incomplete";
-const COPYING: &str = "copying";
-const COPIED: &str = "copied";
-/// A tag with this stage names no target, so that a daemon of an earlier release gives the move up too.
-const ABANDONED: &str = "abandoned";
+
+/// How far a move has come, as the tags of its source say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Copying,
+    Copied,
+    /// A tag with this stage names no target, so that a daemon of an earlier release gives the move up too.
+    Abandoned,
+}
+
+impl Stage {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Copied => "copied",
+            Self::Abandoned => "abandoned",
+        }
+    }
+
+    /// An unknown name, which only a later release can have written, does not count as a complete copy.
+    fn from_name(name: &str) -> Self {
+        [Self::Copied, Self::Abandoned].into_iter().find(|stage| stage.name() == name).unwrap_or(Self::Copying)
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
@@ -26,7 +46,7 @@ pub(crate) struct Move {
     pub(crate) target: String,
     /// The id of each volume with that of its copy.
     pub(crate) volumes: Vec<(String, String)>,
-    stage: String,
+    stage: Stage,
 }
 
 /// Returns the first step of the next move, if the host has volumes that need one.
@@ -52,8 +72,8 @@ pub(super) fn begin(view: &View, source: &str) -> Option<Step> {
 
     let volumes =
         of_type().filter(is_here).map(|volume| (volume.id.clone(), uuid::Uuid::new_v4().to_string())).collect();
-    let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, stage: COPYING.to_owned() };
-    Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(COPYING)))
+    let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, stage: Stage::Copying };
+    Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(Stage::Copying)))
 }
 
 /// A release command or a scheduled job may be changing the volume's files, and nothing would repeat it after a stop.
@@ -89,7 +109,7 @@ impl Move {
                 source: id.to_owned(),
                 target: target.to_owned(),
                 volumes: Vec::new(),
-                stage: stage.to_owned(),
+                stage: Stage::from_name(stage),
             };
             current.get_or_insert_with(new).volumes.push((volume.to_owned(), copy.to_owned()));
         }
@@ -102,10 +122,10 @@ impl Move {
         let name = sources().next().map(|volume| view.name(&volume.app_id, &volume.job_type)).unwrap_or_default();
         let (text, target) = (format!("moving {name} to {}", self.target), view.hosts.get(&self.target));
         let give_up = || self.give_up(view, &name);
-        if self.stage == ABANDONED {
+        if self.stage == Stage::Abandoned {
             return give_up();
         }
-        if self.stage != COPIED {
+        if self.stage != Stage::Copied {
             if !may_copy || !target.is_some_and(|target| target.takes_jobs) {
                 return give_up();
             }
@@ -141,7 +161,7 @@ impl Move {
         }
         match sources().find(|volume| volume.decommissioned_at.is_none()) {
             Some(volume) => Step::decommission(text, volume),
-            None => Step::tag(format!("{name} has moved to {}", self.target), self.tag_sources("")),
+            None => Step::tag(format!("{name} has moved to {}", self.target), self.untag_sources()),
         }
     }
 
@@ -153,10 +173,10 @@ impl Move {
         let is_live = |id: &str| view.live_volumes().any(|volume| volume.id == id);
         let is_needless = |it: &&Volume| self.volumes.iter().any(|(source, copy)| *copy == it.id && is_live(source));
         match view.live_volumes().find(is_needless) {
-            None => Step::tag(text, self.tag_sources("")),
-            Some(copy) if self.stage == ABANDONED => Step::decommission(text, copy),
+            None => Step::tag(text, self.untag_sources()),
+            Some(copy) if self.stage == Stage::Abandoned => Step::decommission(text, copy),
             // This comes first, because a target that returns must not complete a copy that is decommissioned.
-            Some(_) => Step::tag(text, Self { target: String::new(), ..self.clone() }.tag_sources(ABANDONED)),
+            Some(_) => Step::tag(text, Self { target: String::new(), ..self.clone() }.tag_sources(Stage::Abandoned)),
         }
     }
 
@@ -166,13 +186,16 @@ impl Move {
 
     /// Returns the changes before and after the copying.
     pub(crate) fn marks(&self) -> (Tags, Tags) {
-        (self.tag_copies(INCOMPLETE), self.tag_sources(COPIED))
+        (self.tag_copies(INCOMPLETE), self.tag_sources(Stage::Copied))
     }
 
-    /// An empty stage deletes the tags.
-    fn tag_sources(&self, stage: &str) -> Tags {
-        let value =
-            |copy: &str| if stage.is_empty() { String::new() } else { format!("{stage}:{}:{copy}", self.target) };
+    fn untag_sources(&self) -> Tags {
+        let tags = self.volumes.iter().map(|(source, _)| (moving_tag(source), String::new())).collect();
+        Tags { host: self.source.clone(), tags }
+    }
+
+    fn tag_sources(&self, stage: Stage) -> Tags {
+        let value = |copy: &str| format!("{}:{}:{copy}", stage.name(), self.target);
         let tags = self.volumes.iter().map(|(source, copy)| (moving_tag(source), value(copy))).collect();
         Tags { host: self.source.clone(), tags }
     }
