@@ -70,6 +70,11 @@ pub fn roll_back(checkpoint: &Checkpoint, observed: &Observed, inputs: &Inputs) 
 
     let mut counts = checkpoint.counts.clone();
     counts.retain(|kind, _| current.processes.contains_key(kind));
+
+    // A database that was scaled out during the update stays replicated, and would take no writes with its earlier single peer.
+    if current.env.get("SINGLETON").is_some_and(|value| value == "false") {
+        counts.retain(|kind, count| *count > observed.count(kind));
+    }
     scale(observed, counts)
 }
 

@@ -54,8 +54,12 @@ async fn next_step(
 pub(crate) async fn to_roll_back(controller: &Client, update: &Update) -> Result<Vec<App>, ClientError> {
     let inputs = Inputs::read(controller, ArtifactIds::new()).await?;
 
+    // A database server that was deleted meanwhile must not get its jobs back.
+    let in_use = controller.instances_in_use().await?;
+    let is_deleted = |name: &str| InstanceName::parse(name).is_some_and(|instance| !in_use.contains(&instance));
+
     let mut apps = Vec::new();
-    for checkpoint in update.checkpoints.iter().rev() {
+    for checkpoint in update.checkpoints.iter().rev().filter(|checkpoint| !is_deleted(&checkpoint.name)) {
         let observed = Observed::read(controller, &checkpoint.name, Some(checkpoint)).await?;
         apps.push(App {
             checkpoint: checkpoint.clone(),

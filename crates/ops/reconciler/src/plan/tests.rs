@@ -126,6 +126,23 @@ fn a_rollback_undoes_an_update_from_any_step() {
 }
 
 #[test]
+fn a_rollback_keeps_the_peers_that_a_scale_out_has_added_during_the_update() {
+    let database = "env = { SINGLETON = 'true' }\nprocesses.db = { service = 'db', replicas = 1 }";
+    let mut observed = Observed::default();
+    run_update(&mut observed, database, "old", 20);
+    let (checkpoint, _) = run_update(&mut observed, database, "new", 20);
+    observed.release.as_mut().unwrap().env.insert("SINGLETON".into(), "false".into());
+    observed.formation.processes.insert("db".into(), 3);
+
+    run(&mut observed, 20, |observed| roll_back(&checkpoint, observed, &inputs("")));
+
+    assert_eq!(observed.count("db"), 3);
+    let release = observed.release.unwrap();
+    assert_eq!(release.artifact_ids, ["old"]);
+    assert_eq!(release.env["SINGLETON"], "false");
+}
+
+#[test]
 fn a_retired_component_stops_and_keeps_its_data() {
     let (_, lines) = run_update(&mut installed(), &format!("retired = true\n{FIRST}"), "new", 20);
     assert_eq!(lines, ["scaling extra to clock=0 web=0"]);
