@@ -63,6 +63,8 @@ impl Update {
             print(&format!("The cluster already runs {version}{reason}.\n"));
             return Ok(None);
         }
+        Lifecycle::new(cluster.clone()).check_databases_can_be_updated().await.context("nothing was updated")?;
+
         download(&store, &repository, version, read_usage(cluster).await?).await?;
         Ok(Some(version))
     }

@@ -160,6 +160,12 @@ impl Database {
         if ready >= desired { Ok(()) } else { Err(format!("{} has {ready} of {desired} peers", self.service)) }
     }
 
+    /// Whether it runs with too few peers, which no amount of catching up would mend.
+    pub(crate) fn lacks_a_peer(&self) -> bool {
+        let running = self.peers.len() + usize::from(self.deposed_host.is_some());
+        (1..self.desired_peers).contains(&running)
+    }
+
     /// Whether two peers are left without any one of them.
     pub(crate) fn can_spare_a_peer(&self) -> bool {
         self.is_writable() && self.ready_peers() >= MIN_PEERS

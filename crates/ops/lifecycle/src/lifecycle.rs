@@ -135,6 +135,21 @@ impl Lifecycle {
         Ok(servers)
     }
 
+    /// Fails while a replicated database lacks a peer. Its deployment would be refused, and an update would then be undone.
+    pub async fn check_databases_can_be_updated(&self) -> Result<(), LifecycleError> {
+        for (service, kind) in self.database_servers().await? {
+            let database = Database::observe(&self.cluster.discoverd, &service, kind).await?;
+            if database.lacks_a_peer() {
+                let (running, desired) = (database.peers.len(), database.desired_peers);
+                return Err(LifecycleError::Refused(format!(
+                    "{service} has {running} of {desired} peers, so none of them can be replaced: \
+                     bring the missing host back, or add a host"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether clients find the primary of a database server, and it takes their writes.
     pub async fn takes_writes(&self, service: &str, kind: &str) -> Result<bool, LifecycleError> {
         let discoverd = &self.cluster.discoverd;

@@ -84,7 +84,12 @@ async fn find_update(shared: &Shared) -> Result<Option<(Repository, Version)>, S
     }
     let state = check_no_maintenance(shared).await?;
     shared.cluster.check_health().await?;
-    Ok(state.needs_update(&shared.cluster, version, false).await?.then_some((repository, version)))
+    if !state.needs_update(&shared.cluster, version, false).await? {
+        return Ok(None);
+    }
+
+    shared.lifecycle.check_databases_can_be_updated().await.map_err(|err| with_causes(&err))?;
+    Ok(Some((repository, version)))
 }
 
 /// Fails while an update or a patch runs. Otherwise returns the stored state of updates.

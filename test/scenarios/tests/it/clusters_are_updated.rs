@@ -121,6 +121,17 @@ mod slow {
         servers.platform.cluster.down().unwrap();
     }
 
+    #[test]
+    fn an_update_does_not_begin_while_a_database_lacks_a_peer() {
+        let (servers, _, update) = cluster(Servers::release);
+        servers.run(0, "flynn-host drain host3 && flynn-host remove host3").unwrap();
+
+        let refusal = servers.refused(0, &update).unwrap();
+
+        assert_contains(&refusal, &["nothing was updated: postgres has 2 of 3 peers", "add a host"]);
+        servers.platform.cluster.down().unwrap();
+    }
+
     /// Each kind of fault strikes once, shortly after a random step has begun.
     #[test]
     fn an_update_ends_on_one_version_after_a_crash_a_kill_and_a_power_cut() {
