@@ -38,6 +38,9 @@ fn run_load(load: &Load) {
     let start = Instant::now();
     serve_more(load, 50);
     std::thread::sleep(after_each().saturating_sub(start.elapsed()));
+
+    // The router retries a request twice. On a busy machine, one request could otherwise meet the faults of three events.
+    load.wait_for_earlier_requests();
 }
 
 /// Changes other routes and their certificates ten times per second until stopped.

@@ -1,11 +1,11 @@
 //! Open-loop load: requests start on schedule, however long others take. Clients retry only requests that HTTP/2
 //! reports as unprocessed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Empty};
@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::rig::{Router, limit};
+use crate::rig::{Router, limit, until};
 
 /// Requests per second of each kind, and idle WebSockets.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +59,8 @@ struct Clients {
     idle: Mutex<VecDeque<TcpStream>>,
     shared: Vec<tokio::sync::Mutex<Option<Http2>>>,
     outcome: Mutex<Outcome>,
+    /// The start, the kind and the number of each request that has not ended.
+    in_flight: Mutex<BTreeSet<(Instant, usize, usize)>>,
 }
 
 /// Load that runs until it is stopped.
@@ -82,6 +84,7 @@ impl Load {
             idle: Mutex::default(),
             shared: (0..HTTP2_CONNECTIONS).map(|_| tokio::sync::Mutex::default()).collect(),
             outcome: Mutex::default(),
+            in_flight: Mutex::default(),
         });
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
@@ -106,6 +109,15 @@ impl Load {
     /// How many requests were answered so far.
     pub(crate) fn answered(&self) -> usize {
         self.clients.outcome.lock().expect("no panic").answered.iter().sum()
+    }
+
+    /// Waits until the requests that have begun so far have ended.
+    pub(crate) fn wait_for_earlier_requests(&self) {
+        let now = Instant::now();
+        until("earlier requests have ended", || {
+            let in_flight = self.clients.in_flight.lock().expect("no panic");
+            in_flight.first().is_none_or(|(started_at, ..)| *started_at > now).then_some(())
+        });
     }
 
     /// Stops the load, waits for all responses, and pings each WebSocket.
@@ -135,6 +147,8 @@ async fn offer(kind: usize, rate: u32, clients: Arc<Clients>, slots: Arc<Semapho
         let slot = Arc::clone(&slots).acquire_owned().await.expect("it is never closed");
         let clients = Arc::clone(&clients);
         number += 1;
+        let request = (Instant::now(), kind, number);
+        clients.in_flight.lock().expect("no panic").insert(request);
         tasks.spawn(async move {
             let result = tokio::time::timeout(limit(), clients.round_trip(kind, number)).await;
             let result = result.unwrap_or_else(|_| Err(format!("no answer within {:?}", limit())));
@@ -144,6 +158,7 @@ async fn offer(kind: usize, rate: u32, clients: Arc<Clients>, slots: Arc<Semapho
                 Err(reason) => outcome.failures.push(format!("{}: {reason}", KINDS[kind])),
             }
             drop(outcome);
+            clients.in_flight.lock().expect("no panic").remove(&request);
             drop(slot);
         });
     }
@@ -215,7 +230,7 @@ impl Clients {
                     // Only unprocessed streams fail with a GOAWAY without error (RFC 9113 section 6.8).
                     (None, reason) if reason.contains("NO_ERROR, Remote") => last = reason,
                     // hyper still had the request queued, because of the stream limit, when the connection closed.
-                    (None, reason) if reason.contains("DispatchGone") => last = reason,
+                    (None, reason) if reason.contains(r#"Canceled, "connection closed""#) => last = reason,
                     (None, reason) => return Err(reason),
                 },
             }
