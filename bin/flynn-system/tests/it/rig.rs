@@ -162,8 +162,9 @@ impl Router {
         this
     }
 
+    /// The router binds its ports one after another, so an open HTTP port does not mean that the HTTPS port is open.
     fn wait_until_it_serves(&self) {
-        connect(self.http);
+        until("the router listens on all ports", || (self.logged("router is listening") > 0).then_some(()));
     }
 
     /// A second process with the same settings.
