@@ -334,10 +334,13 @@ async fn app_url(controller: &Client, app: &App) -> Option<String> {
     Some(format!("{}://{}{}", if encrypted { "https" } else { "http" }, route.domain, route.path))
 }
 
-/// Returns the newest route under which visitors get the app itself.
+/// Returns the front page of the newest domain under which visitors get the app itself.
 async fn main_route(controller: &Client, app: &App) -> Option<Route> {
     let policies = controller.app_route_policies(&app.id).await.ok()?;
     let mut routes = controller.app_routes(&app.id).await.ok()?;
     routes.retain(|route| policies.get(&route.id).is_none_or(|policy| policy.redirect_to.is_empty()));
-    routes.into_iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))
+    routes.retain(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'));
+
+    let domain = routes.first()?.domain.clone();
+    routes.into_iter().filter(|route| route.domain == domain).min_by_key(|route| route.path.len())
 }
