@@ -7,7 +7,7 @@ use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation, app_meta};
 use flynn_types::error::{ErrorCode, with_causes};
 use flynn_types::preview;
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::{Route, RouteKind, RoutePolicy};
 use flynn_types::scaling::ScalingSettings;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
@@ -400,6 +400,7 @@ impl<'a> Restore<'a> {
         for route in routes::desired(&saved.routes, &self.saved.domain, &self.cluster.domain) {
             let address = routes::address(&route);
             let policy = saved.route_policies.get(&route.id);
+            let is_private = policy.is_some_and(RoutePolicy::is_private);
             let mut route = Route { id: String::new(), ..route };
             copy::adopt_prefix(&mut route.service, &saved.app, app);
             let set = match current.routes.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
@@ -415,6 +416,8 @@ impl<'a> Restore<'a> {
                     client.update_route(&app.id, routes::kind_of(&route), &existing.id, &route).await.map(drop)
                 }
                 None => {
+                    let route = routes::returning(route, &current);
+
                     // Without this field, the route would follow those that were restored just before it.
                     let mut body = json!(route);
                     if route.kind == RouteKind::Http {
@@ -425,7 +428,8 @@ impl<'a> Restore<'a> {
                 }
             };
             match set {
-                Err(err) if routes::is_refusal(&err) => {
+                // The open route above a refused path would serve the copy's data without the password.
+                Err(err) if routes::is_refusal(&err) && !(self.saved.is_copy && is_private) => {
                     report(&format!("{}: {address} does not lead to it: {err}", app.name));
                 }
                 set => set.with_context(|| format!("make the route {address}"))?,

@@ -1,15 +1,18 @@
 //! Renames a saved app and its services. A copy gets names that share no service or domain with the original, and a replaced
 //! app keeps the names that its services have in this cluster.
 
+use std::collections::BTreeMap;
+
 use flynn_types::controller::{App, Release, app_meta, check_app_name};
 use flynn_types::project::BORROWED_VOLUMES;
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::{Route, RouteKind, RoutePolicy};
 
+use crate::copy_access::Original;
 use crate::error::{Result, ResultExt as _, failure};
-use crate::saved::{SavedApp, SavedCluster};
+use crate::saved::SavedCluster;
 
 /// The plan gives a copy databases of its own.
-pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Result<()> {
+pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str, original: Option<&Original>) -> Result<()> {
     check_app_name(name).with_context(|| format!("name the copy {name:?}"))?;
     let [saved] = &mut backup.apps[..] else { return Err(failure("only a single app can get a new name")) };
     backup.is_copy = true;
@@ -29,9 +32,12 @@ pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Res
     saved.releases.iter_mut().flat_map(services).for_each(rename_service);
 
     // The routes of one domain come along, because they may ask for a password. Without one, the copy stays private.
-    let model = model_domain(saved, &backup.domain);
+    let model = model_domain(&saved.routes, &saved.route_policies, &format!("{}.{}", saved.app.name, backup.domain));
     saved.has_only_saved_routes = model.is_none();
     saved.routes.retain(|route| Some(&route.domain) == model.as_ref());
+    if let (Some(original), Some(model)) = (original, &model) {
+        original.restrict(saved, model, domain);
+    }
     for route in &mut saved.routes {
         rename_service(&mut route.service);
         route.domain = format!("{name}.{domain}");
@@ -50,16 +56,18 @@ pub(crate) fn rename(backup: &mut SavedCluster, name: &str, domain: &str) -> Res
 /// Returns the domain whose routes a copy gets: the app's own name, or else a domain with a password, or else any.
 ///
 /// A domain that redirects would lead the visitors of the copy to the original.
-fn model_domain(saved: &SavedApp, cluster_domain: &str) -> Option<String> {
-    let policy = |route: &Route| saved.route_policies.get(&route.id).cloned().unwrap_or_default();
+pub(crate) fn model_domain(
+    routes: &[Route],
+    policies: &BTreeMap<String, RoutePolicy>,
+    own_domain: &str,
+) -> Option<String> {
+    let policy = |route: &Route| policies.get(&route.id).cloned().unwrap_or_default();
     let is_private = |domain: &str| {
-        let mut policies = saved.routes.iter().filter(|route| route.domain == domain).map(policy);
+        let mut policies = routes.iter().filter(|route| route.domain == domain).map(policy);
         policies.any(|policy| policy.is_private())
     };
 
-    let own_domain = format!("{}.{cluster_domain}", saved.app.name);
-    let roots =
-        saved.routes.iter().filter(|route| route.kind == RouteKind::Http && route.path == "/" && route.port == 0);
+    let roots = routes.iter().filter(|route| route.kind == RouteKind::Http && route.path == "/" && route.port == 0);
     let serving = roots.filter(|route| policy(route).redirect_to.is_empty());
     serving
         .max_by_key(|route| (route.domain == own_domain, is_private(&route.domain)))
@@ -86,15 +94,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::saved::SavedApp;
 
     #[test]
     fn a_copy_neither_redirects_to_the_original_nor_lacks_its_password() {
         let mut saved = SavedApp::default();
-        saved.app.name = "shop".to_owned();
         let mut add = |domain: &str, policy| {
             saved.routes.push(Route { id: domain.into(), domain: domain.into(), path: "/".into(), ..Route::default() });
             saved.route_policies.insert(domain.to_owned(), serde_json::from_value(policy).unwrap());
-            model_domain(&saved, "cluster.test")
+            model_domain(&saved.routes, &saved.route_policies, "shop.cluster.test")
         };
 
         assert_eq!(add("shop.cluster.test", json!({ "redirect_to": "admin.test" })), None);

@@ -29,6 +29,7 @@ mod app;
 mod app_data;
 mod archive;
 mod copy;
+mod copy_access;
 mod database;
 mod error;
 mod files;
@@ -102,12 +103,18 @@ pub async fn run(config: &Config) -> Result<bool> {
         saved.leave_out_previews(&server).await?;
     }
     saved.take_stock(&server).await?;
-    if let Some(name) = &order.new_name {
-        copy::rename(&mut saved, name, &cluster.domain)?;
-    }
 
     let live =
         LiveCluster::read(&cluster.client, &saved.apps).await.with_context(|| "read the cluster's apps".into())?;
+    if let Some(name) = &order.new_name {
+        let backup = plan::Backup { apps: &saved.apps, names: &names, teams: &teams, is_copy: false };
+        let original = match plan::original(&backup, &live, &cluster.ids) {
+            Some(app) => Some(copy_access::Original::read(&cluster.client, app).await?),
+            None => None,
+        };
+        copy::rename(&mut saved, name, &cluster.domain, original.as_ref())?;
+    }
+
     let backup = plan::Backup { apps: &saved.apps, names: &names, teams: &teams, is_copy: saved.is_copy };
     let plan = Plan::new(&backup, &live, &cluster.ids);
     if let [plan::AppPlan { saved: app, target: Target::Refused(reason), .. }] = &plan.apps[..]

@@ -10,7 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use flynn_types::access::DEFAULT_TEAM;
-use flynn_types::controller::app_meta;
+use flynn_types::controller::{App, app_meta};
 
 pub(crate) use databases::{DatabaseAction, displaced_by, is_former};
 use lineage::Lineage;
@@ -84,16 +84,10 @@ impl<'a> Plan<'a> {
         let mut apps = Vec::new();
         for saved in backup.apps {
             let team = teams.get(&saved.access.team).unwrap_or(&saved.access.team).clone();
-            let namesake = live.apps.iter().find(|it| it.app.name == saved.app.name);
             let target = if backup.is_copy {
-                match_copy(saved, namesake, &team, ids)
-            } else if let Some(target) = match_by_id(saved, &lineage) {
-                target
+                match_copy(saved, namesake_of(saved, live), &team, ids)
             } else {
-                // Any cluster's default team stands for "no team". Other teams are the same only if their ids are.
-                let is_same_team =
-                    team == DEFAULT_TEAM || live.teams.get(&team) == backup.teams.get(&saved.access.team);
-                match_by_name(saved, namesake, is_same_team.then_some(&team), &lineage)
+                match_original(saved, &team, backup, live, &lineage)
             };
             apps.push(AppPlan { saved, target: refuse_if_incomplete(saved, target), team });
         }
@@ -153,6 +147,39 @@ fn team_names(saved: &BTreeMap<String, String>, live: &BTreeMap<String, String>)
         names.insert(name.clone(), here);
     }
     names
+}
+
+/// Returns the app that a restore without `--as` would replace by the backup's only app.
+pub(crate) fn original<'a>(backup: &Backup<'a>, live: &'a LiveCluster, ids: &Ids) -> Option<&'a App> {
+    let [saved] = backup.apps else { return None };
+    let teams = team_names(backup.teams, &live.teams);
+    let team = teams.get(&saved.access.team).unwrap_or(&saved.access.team);
+
+    match match_original(saved, team, backup, live, &Lineage::new(backup.names, live, ids)) {
+        Target::Existing(original) => Some(&original.app),
+        Target::New | Target::LeftOut | Target::Refused(_) => None,
+    }
+}
+
+fn namesake_of<'a>(saved: &SavedApp, live: &'a LiveCluster) -> Option<&'a LiveApp> {
+    live.apps.iter().find(|it| it.app.name == saved.app.name)
+}
+
+/// `team` is the name that the saved app's team has in the cluster.
+fn match_original<'a>(
+    saved: &SavedApp,
+    team: &String,
+    backup: &Backup<'_>,
+    live: &'a LiveCluster,
+    lineage: &Lineage<'a>,
+) -> Target<'a> {
+    if let Some(target) = match_by_id(saved, lineage) {
+        return target;
+    }
+
+    // Any cluster's default team stands for "no team". Other teams are the same only if their ids are.
+    let is_same_team = team == DEFAULT_TEAM || live.teams.get(team) == backup.teams.get(&saved.access.team);
+    match_by_name(saved, namesake_of(saved, live), is_same_team.then_some(team), lineage)
 }
 
 /// Returns `None` if no app of the cluster stems from the saved one.

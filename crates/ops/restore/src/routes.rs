@@ -24,6 +24,16 @@ impl RouteSnapshot {
         Ok(Self { routes: client.app_routes(app_id).await?, policies: client.app_route_policies(app_id).await? })
     }
 
+    /// Returns the route that now takes the requests of a new HTTP route.
+    pub(crate) fn route_above(&self, new: &Route) -> Option<&Route> {
+        let directory = |route: &Route| format!("{}/", route.path.trim_end_matches('/'));
+        let is_above = |route: &&Route| {
+            let is_same_site = route.domain == new.domain && route.port == new.port;
+            route.kind == RouteKind::Http && is_same_site && directory(new).starts_with(&directory(route))
+        };
+        self.routes.iter().filter(is_above).max_by_key(|route| route.path.len())
+    }
+
     /// Returns the restriction that would be undercut by a new HTTP route: that of the route which takes its requests now, or,
     /// for a new domain, that of an app whose routes are all restricted.
     fn restriction_for(&self, new: &Route) -> Option<&RoutePolicy> {
@@ -31,16 +41,13 @@ impl RouteSnapshot {
             return None;
         }
         let restriction = |route: &Route| self.policies.get(&route.id).filter(|policy| policy.is_private());
-        let http_routes = || self.routes.iter().filter(|route| route.kind == RouteKind::Http);
-
-        let directory = |route: &Route| format!("{}/", route.path.trim_end_matches('/'));
-        let is_above = |route: &&Route| {
-            route.domain == new.domain && route.port == new.port && directory(new).starts_with(&directory(route))
-        };
-        if let Some(above) = http_routes().filter(is_above).max_by_key(|route| route.path.len()) {
+        if let Some(above) = self.route_above(new) {
             return restriction(above);
         }
 
+        // A redirect shows nothing of the app, so it need not be restricted.
+        let is_redirect = |route: &Route| self.policies.get(&route.id).is_some_and(|it| !it.redirect_to.is_empty());
+        let http_routes = || self.routes.iter().filter(|route| route.kind == RouteKind::Http && !is_redirect(route));
         let has_open_route = http_routes().any(|route| restriction(route).is_none());
         http_routes().min_by_key(|route| route.path.len()).filter(|_| !has_open_route).and_then(restriction)
     }
@@ -133,10 +140,22 @@ pub(crate) fn replacement(mut saved: Route, existing: &Route) -> Route {
         saved.managed_certificate_domain.clone_from(&existing.managed_certificate_domain);
     }
 
-    // Visitors must not begin to send their passwords over plain HTTP.
-    saved.https_redirect |= existing.https_redirect;
-    saved.hsts = existing.hsts.or(saved.hsts);
+    keep_https(&mut saved, existing);
     saved
+}
+
+/// Returns a saved route that the app no longer has, with the demand for HTTPS of the route that takes its requests now.
+pub(crate) fn returning(mut saved: Route, present: &RouteSnapshot) -> Route {
+    if let Some(above) = present.route_above(&saved) {
+        keep_https(&mut saved, above);
+    }
+    saved
+}
+
+/// Visitors must not begin to send their passwords over plain HTTP.
+pub(crate) fn keep_https(saved: &mut Route, present: &Route) {
+    saved.https_redirect |= present.https_redirect;
+    saved.hsts = present.hsts.or(saved.hsts);
 }
 
 /// Returns the saved policy, except that a restricted route keeps admitting the same visitors.
@@ -240,6 +259,10 @@ mod tests {
 
         assert_eq!(policy(&present, "shop", "/api/"), Some(private.clone()));
         assert_eq!(policy(&present, "www", "/"), Some(private.clone()));
+
+        present.routes.push(with_id("old", "/"));
+        present.policies.insert("old/".into(), RoutePolicy { redirect_to: "shop".into(), ..RoutePolicy::default() });
+        assert_eq!(policy(&present, "www", "/"), Some(private.clone()), "a redirect is not an open route");
 
         present.routes.push(with_id("shop", "/help/"));
         assert_eq!(policy(&present, "shop", "/helpers/"), Some(private));

@@ -3,6 +3,7 @@
 mod damage;
 mod lost_cluster;
 mod mistakes;
+mod routes;
 mod safe_restores;
 mod sequences;
 mod single_items;
