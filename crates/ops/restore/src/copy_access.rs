@@ -28,7 +28,7 @@ impl Original {
 
     /// Restricts the routes that the copy gets, which all have the domain `saved_domain`.
     pub(crate) fn restrict(&self, saved: &mut SavedApp, saved_domain: &str, cluster_domain: &str) {
-        // The app may have moved to another domain since the backup. People maintain that one, so it has the last word.
+        // The app may have moved to another domain since the backup. Its settings are the current ones, so they come last.
         let own_domain = format!("{}.{cluster_domain}", self.app.name);
         let main_domain = copy::model_domain(&self.present.routes, &self.present.policies, &own_domain);
 
@@ -56,7 +56,7 @@ impl Original {
         }
     }
 
-    /// Gives each route the restriction and the demand for HTTPS that its path has in this domain.
+    /// Copies the passwords, allowed networks, HTTPS redirect and HSTS from the route that now serves each path in `domain`.
     fn follow_policies(&self, saved: &mut SavedApp, domain: &str) {
         for route in &mut saved.routes {
             let in_domain = Route { domain: domain.to_owned(), ..route.clone() };

@@ -144,7 +144,7 @@ pub(crate) fn replacement(mut saved: Route, existing: &Route) -> Route {
     saved
 }
 
-/// Returns a saved route that the app no longer has, with the demand for HTTPS of the route that takes its requests now.
+/// Returns a saved route that the app no longer has, with the HTTPS redirect and HSTS of the route that now serves its path.
 pub(crate) fn returning(mut saved: Route, present: &RouteSnapshot) -> Route {
     if let Some(above) = present.route_above(&saved) {
         keep_https(&mut saved, above);
