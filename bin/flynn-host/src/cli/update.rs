@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
@@ -19,6 +19,7 @@ use super::{Outcome, print};
 use crate::daemon;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Update all hosts and system apps, one at a time. The cluster goes on if this command is interrupted; run it again to watch
 #[derive(Args)]
@@ -55,7 +56,7 @@ impl Update {
     /// Checks the cluster and downloads the release. Returns `None` if there is nothing to do.
     async fn prepare(&self, cluster: &Cluster, state: &State) -> anyhow::Result<Option<Version>> {
         let unchanged = |reason: String| anyhow!("nothing was updated: {reason}");
-        cluster.check_health().await.map_err(unchanged)?;
+        wait_until_healthy(cluster).await.map_err(unchanged)?;
         let store = daemon::store(&daemon::configured_options()?)?;
         let (repository, version) = self.release.resolve(&store).await?;
         if !state.needs_update(cluster, version, self.release.version.is_some()).await.map_err(unchanged)? {
@@ -67,6 +68,24 @@ impl Update {
 
         download(&store, &repository, version, read_usage(cluster).await?).await?;
         Ok(Some(version))
+    }
+}
+
+/// Fails with the last reason. On a busy server, a healthy component may miss a probe, so one failure does not count.
+async fn wait_until_healthy(cluster: &Cluster) -> Result<(), String> {
+    let deadline = Instant::now() + HEALTH_TIMEOUT;
+    let mut shown = String::new();
+    loop {
+        match cluster.check_health().await {
+            Err(reason) if Instant::now() < deadline => {
+                if reason != shown {
+                    print(&format!("waiting: {reason}\n"));
+                    shown = reason;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
     }
 }
 

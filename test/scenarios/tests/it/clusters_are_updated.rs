@@ -20,6 +20,8 @@ use crate::users_push_code::assert_contains;
 const HOSTS: [usize; 3] = [0, 1, 2];
 /// The lines that an undisturbed update prints from its first daemon to its last app.
 const STEPS: usize = 15;
+const SIGCONT: i32 = 18;
+const SIGSTOP: i32 = 19;
 
 /// Returns a cluster of the first release with an app, and the command that updates it to the second.
 fn cluster(release_second: fn(&Servers, &str) -> anyhow::Result<()>) -> (Servers, App, String) {
@@ -56,7 +58,9 @@ fn an_operator_updates_three_hosts_while_users_work() {
     assert_eq!(servers.wait_for_one_version().unwrap(), SECOND);
     assert!(load.failed.is_empty(), "{:?}", load.failed);
     assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
-    assert_contains(&servers.run(1, &update).unwrap(), &["already runs"]);
+
+    let repeated = run_while_probes_are_missed(&servers, &update);
+    assert_contains(&repeated, &["waiting: the cluster is unhealthy (", "already runs"]);
 
     the_greeter_runs_with_exactly_its_rights(platform);
 
@@ -65,6 +69,22 @@ fn an_operator_updates_three_hosts_while_users_work() {
     let job = "flynn-host run --host host3 /etc/flynn/images/slugbuilder-24.json cat /etc/os-release";
     assert_contains(&servers.run(2, job).unwrap(), &["bookworm"]);
     servers.platform.cluster.down().unwrap();
+}
+
+/// Returns the output of a command. As on a busy server, gitreceive does not answer until the command prints its first line.
+fn run_while_probes_are_missed(servers: &Servers, command: &str) -> String {
+    let mut paused = Vec::new();
+    for host in HOSTS {
+        let api = Node::of(servers.platform.cluster.host(host)).api();
+        let mut jobs = block_on(api.jobs(true)).unwrap();
+        jobs.retain(|_, job| job.job.meta(metadata::APP_NAME) == "gitreceive");
+        paused.extend(jobs.into_keys());
+    }
+
+    let send = |signal: i32| format!("for job in {}; do flynn-host signal $job {signal}; done", paused.join(" "));
+    let (pause, resume) = (send(SIGSTOP), send(SIGCONT));
+    servers.run(1, &format!("{pause}; while flynn-host status; do sleep 0.2; done")).unwrap();
+    servers.run(1, &format!("{command} 2>&1 | {{ read -r first; echo $first; {resume}; cat; }}")).unwrap()
 }
 
 /// Waits until the update has changed this many hosts and apps, counting a host twice, or has ended.
