@@ -1,8 +1,9 @@
 //! `flynn open`
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
-use flynn_types::router::{Route, RouteKind};
+use flynn_controller_client::front_page;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::info;
@@ -25,16 +26,13 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let app = context.app()?;
     let controller = context.controller().await?;
     let routes = controller.app_routes(app).await?;
-    let newest = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'));
-    let newest = newest.ok_or_else(|| {
+    let policies = controller.app_route_policies(app).await.unwrap_or_default();
+
+    // If all domains of the app redirect, the browser follows the redirect.
+    let route = front_page(&routes, &policies).or_else(|| front_page(&routes, &BTreeMap::new())).ok_or_else(|| {
         Failure::new(format!("app {app} has no HTTP route")).hint("`flynn route add http DOMAIN` adds one")
     })?;
 
-    // People want the front page, also if the route of a path such as /admin/ is newer.
-    let policies = controller.app_route_policies(app).await.unwrap_or_default();
-    let is_redirect = |route: &Route| policies.get(&route.id).is_some_and(|policy| !policy.redirect_to.is_empty());
-    let of_domain = routes.iter().filter(|route| route.domain == newest.domain && !is_redirect(route));
-    let route = of_domain.min_by_key(|route| route.path.len()).unwrap_or(newest);
     let path = if route.path.is_empty() { "/" } else { &route.path };
     let url = format!("{}{}", info::web_url(route), utf8_percent_encode(path, ENCODED));
     output::print_line(&url)?;

@@ -34,6 +34,7 @@ mod operations;
 mod pending_changes;
 mod previews;
 mod promotions;
+mod route_choice;
 mod routes;
 mod running_jobs;
 mod scaling;
@@ -52,6 +53,7 @@ pub use feed::{Feed, FeedEvent, Head, Listed};
 pub use flynn_http_client::ClientError;
 pub use formation_list::FormationList;
 pub use network::NetworkRule;
+pub use route_choice::{front_page, keeps_out_as, serving_route};
 pub use routes::{RouteChange, RouteEvent, UnreadableRoute};
 
 /// The released name of [`FeedEvent`]. A type alias would break `use Fed::Item`.

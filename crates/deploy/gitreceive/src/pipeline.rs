@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flynn_controller_client::Client;
+use flynn_controller_client::{Client, front_page};
 use flynn_next_release::{self as next_release, RELEASE_PHASE, WEB, process_type_checks};
 use flynn_tasks::blocking;
 use flynn_types::controller::{App, NewJob, ProcessType, Processes, Release, release_meta};
@@ -11,7 +11,7 @@ use flynn_types::host::metadata;
 use flynn_types::id::AppId;
 use flynn_types::init::FAIL_IF_STOPPED;
 use flynn_types::preview;
-use flynn_types::router::{Route, RouteKind};
+use flynn_types::router::Route;
 use flynn_types::source::{Build, BuildState, Source, SourceKind};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -334,13 +334,8 @@ async fn app_url(controller: &Client, app: &App) -> Option<String> {
     Some(format!("{}://{}{}", if encrypted { "https" } else { "http" }, route.domain, route.path))
 }
 
-/// Returns the front page of the newest domain under which visitors get the app itself.
 async fn main_route(controller: &Client, app: &App) -> Option<Route> {
     let policies = controller.app_route_policies(&app.id).await.ok()?;
-    let mut routes = controller.app_routes(&app.id).await.ok()?;
-    routes.retain(|route| policies.get(&route.id).is_none_or(|policy| policy.redirect_to.is_empty()));
-    routes.retain(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'));
-
-    let domain = routes.first()?.domain.clone();
-    routes.into_iter().filter(|route| route.domain == domain).min_by_key(|route| route.path.len())
+    let routes = controller.app_routes(&app.id).await.ok()?;
+    front_page(&routes, &policies).cloned()
 }
