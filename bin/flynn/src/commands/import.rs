@@ -141,7 +141,13 @@ impl Import<'_> {
         let app = self.app;
         let mut resources = 0;
         let extras = &self.contents.extras;
+
+        // Routes come before jobs, so that no job is reachable without the password of its route.
         let mut routes = self.set_up_default_route().await?;
+        if with_routes {
+            routes += self.add_saved_routes().await?;
+        }
+
         for mount in &extras.volume_mounts {
             controller.put_volume_mount(&app.id, mount).await?;
         }
@@ -177,10 +183,6 @@ impl Import<'_> {
         }
         for schedule in &extras.schedules {
             controller.create_schedule(&app.id, schedule).await?;
-        }
-
-        if with_routes {
-            routes += self.add_saved_routes().await?;
         }
         Ok(Summary { routes, resources })
     }

@@ -93,6 +93,23 @@ async fn an_app_moves_with_its_paths_to_a_cluster_without_automatic_certificates
 }
 
 #[tokio::test]
+async fn a_path_keeps_its_password_if_the_new_cluster_refuses_its_route() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    let config = json!({ "enabled": true, "contact_email": "ops@example.com", "terms_of_service_agreed": true });
+    let _: Value = rig.send(Method::PUT, "/acme/config", &config).await;
+
+    let lines = ["route add http shop.org", "route add http --auto-tls --basic-auth ann:secret shop.org/admin/"];
+    let (elsewhere, output) = move_shop(&rig, &lines).await;
+
+    let routes = elsewhere.get("/apps/shop/routes").await;
+    let site = routes.as_array().unwrap().iter().find(|route| route["domain"] == "shop.org").unwrap();
+    let policy = &elsewhere.get("/apps/shop/route-policies").await[site["id"].as_str().unwrap()];
+    assert!(policy["users"].to_string().contains("ann:"), "{policy} after {output:?}");
+    assert!(output.stderr.contains("The route shop.org/ has got the restriction of shop.org/admin/"), "{output:?}");
+}
+
+#[tokio::test]
 async fn a_private_app_stays_private_after_an_import() {
     let rig = Rig::start().await;
     rig.app("shop").await;

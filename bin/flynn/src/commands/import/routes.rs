@@ -1,6 +1,6 @@
 //! Creates the routes of an imported app. The copy must not be more open than the original.
 
-use flynn_controller_client::ClientError;
+use flynn_controller_client::{ClientError, keeps_out_as, serving_route};
 use flynn_types::error::ErrorCode;
 use flynn_types::router::{Certificate, Route, RouteKind, RoutePolicy};
 
@@ -39,6 +39,7 @@ impl Import<'_> {
         saved.sort_by_key(|route| route.path.len());
 
         let mut added = 0;
+        let mut refused_restrictions = Vec::new();
         for route in saved {
             let policy = self.contents.extras.route_policies.get(&route.id);
             match self.controller.create_route_with_policy(&self.app.id, &self.copy_of(route), policy).await {
@@ -49,11 +50,43 @@ impl Import<'_> {
                     if error.code == ErrorCode::Validation || status == 403 =>
                 {
                     output::message(&format!("The route {} was not added: {}", address(route), error.message));
+                    refused_restrictions
+                        .extend(policy.filter(|it| it.is_private()).map(|policy| (self.copy_of(route), policy)));
                 }
                 Err(err) => return Err(err.into()),
             }
         }
+
+        for (route, policy) in refused_restrictions {
+            self.keep_closed(&route, policy).await?;
+        }
         Ok(added)
+    }
+
+    /// Gives the restriction of a refused route to the open route that takes its requests instead.
+    async fn keep_closed(&self, refused: &Route, restriction: &RoutePolicy) -> Result<(), Failure> {
+        let (controller, app) = (self.controller, &self.app.id);
+        let routes = controller.app_routes(app).await?;
+        let serving = serving_route(&routes, refused).filter(|serving| serving.service == refused.service);
+        let Some(serving) = serving else { return Ok(()) };
+        let (site, path) = (address(serving), address(refused));
+
+        let mut policy = controller.app_route_policies(app).await?.remove(&serving.id).unwrap_or_default();
+        if keeps_out_as(&policy, restriction) {
+            return Ok(());
+        }
+        if policy.is_private() {
+            output::message(&format!("Warning: {path} now admits all visitors whom the route {site} admits."));
+            return Ok(());
+        }
+
+        policy.users.clone_from(&restriction.users);
+        policy.allowed_networks.clone_from(&restriction.allowed_networks);
+        controller.set_route_policy(app, &serving.id, &policy).await?;
+        output::message(&format!(
+            "The route {site} has got the restriction of {path}, which would otherwise be public."
+        ));
+        Ok(())
     }
 
     fn copy_of(&self, old: &Route) -> Route {
