@@ -7,7 +7,6 @@ use flynn_types::access::AppAccessChange;
 use flynn_types::controller::{App, Formation, app_meta};
 use flynn_types::error::{ErrorCode, with_causes};
 use flynn_types::preview;
-use flynn_types::router::{Route, RouteKind, RoutePolicy};
 use flynn_types::scaling::ScalingSettings;
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
@@ -23,7 +22,7 @@ use crate::saved::{SavedApp, SavedCluster};
 use crate::scratch::Server;
 use crate::tenants::Tenants;
 use crate::variables::Redirection;
-use crate::{Cluster, app_data, copy, files, projects, report, routes};
+use crate::{Cluster, app_data, app_routes, files, projects, report, routes};
 
 const MAX_CONCURRENT_COPIES: usize = 4;
 /// A repository's manifest refers to its other files, so only copying the manifest changes the repository.
@@ -223,7 +222,7 @@ impl<'a> Restore<'a> {
                 .await
                 .with_context(|| format!("add the volumes of {name}"))?;
             // Routes come before jobs, so that no job is reachable without the password of its route.
-            self.routes(saved, app).await?;
+            app_routes::restore(self.cluster, &self.saved.domain, saved, app).await?;
             if let Some(release) = releases.ids.get(saved.app.release_id.as_str()) {
                 client
                     .set_app_release(&app.id, release.as_str())
@@ -385,55 +384,6 @@ impl<'a> Restore<'a> {
         let saved_id = &saved.app.id;
         for name in files.names.iter().filter(|name| name.contains(saved_id) && is_chosen(name)) {
             files::copy(&files.store, name, &self.store, &name.replace(saved_id, app_id)).await?;
-        }
-        Ok(())
-    }
-
-    /// Restores the routes and keeps those added since the backup.
-    async fn routes(&self, saved: &SavedApp, app: &App) -> Result<()> {
-        let client = &self.cluster.client;
-        let listing = || format!("list the routes of app {}", app.name);
-        let current = routes::RouteSnapshot::take(client, &app.id).await.with_context(listing)?;
-        let mut of_http = current.routes.iter().filter(|route| route.kind == RouteKind::Http).peekable();
-        let is_in_maintenance = of_http.peek().is_some() && of_http.all(|route| route.maintenance);
-
-        for route in routes::desired(&saved.routes, &self.saved.domain, &self.cluster.domain) {
-            let address = routes::address(&route);
-            let policy = saved.route_policies.get(&route.id);
-            let is_private = policy.is_some_and(RoutePolicy::is_private);
-            let mut route = Route { id: String::new(), ..route };
-            copy::adopt_prefix(&mut route.service, &saved.app, app);
-            let set = match current.routes.iter().find(|existing| routes::matches_same_requests(existing, &route)) {
-                Some(existing) => {
-                    let route = routes::replacement(route, existing);
-                    if let Some(policy) = policy {
-                        let policy = routes::replacement_policy(policy, current.policies.get(&existing.id));
-                        client
-                            .set_route_policy(&app.id, &existing.id, &policy)
-                            .await
-                            .with_context(|| format!("protect {address}"))?;
-                    }
-                    client.update_route(&app.id, routes::kind_of(&route), &existing.id, &route).await.map(drop)
-                }
-                None => {
-                    let route = routes::returning(route, &current);
-
-                    // Without this field, the route would follow those that were restored just before it.
-                    let mut body = json!(route);
-                    if route.kind == RouteKind::Http {
-                        body["maintenance"] = json!(route.maintenance || is_in_maintenance);
-                    }
-                    let policy = routes::policy_of_returning(&route, policy, &current);
-                    client.create_route_with_policy(&app.id, &body, policy.as_ref()).await.map(drop)
-                }
-            };
-            match set {
-                // The open route above a refused path would serve the copy's data without the password.
-                Err(err) if routes::is_refusal(&err) && !(self.saved.is_copy && is_private) => {
-                    report(&format!("{}: {address} does not lead to it: {err}", app.name));
-                }
-                set => set.with_context(|| format!("make the route {address}"))?,
-            }
         }
         Ok(())
     }

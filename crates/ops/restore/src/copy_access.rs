@@ -5,11 +5,10 @@
 
 use flynn_controller_client::Client;
 use flynn_types::controller::App;
-use flynn_types::router::Route;
+use flynn_types::router::{Route, RouteKind};
 use uuid::Uuid;
 
-use crate::copy;
-use crate::error::{Result, ResultExt as _};
+use crate::error::Result;
 use crate::routes::{self, RouteSnapshot};
 use crate::saved::SavedApp;
 
@@ -21,18 +20,24 @@ pub(crate) struct Original {
 
 impl Original {
     pub(crate) async fn read(client: &Client, app: &App) -> Result<Self> {
-        let reading = || format!("list the routes of app {}", app.name);
-        let present = RouteSnapshot::take(client, &app.id).await.with_context(reading)?;
-        Ok(Self { app: app.clone(), present })
+        Ok(Self { app: app.clone(), present: RouteSnapshot::read(client, app).await? })
     }
 
     /// Restricts the routes that the copy gets, which all have the domain `saved_domain`.
     pub(crate) fn restrict(&self, saved: &mut SavedApp, saved_domain: &str, cluster_domain: &str) {
+        // An app without HTTP routes keeps all visitors out.
+        if self.present.routes.iter().all(|route| route.kind != RouteKind::Http) {
+            saved.routes.clear();
+            saved.has_only_saved_routes = true;
+            return;
+        }
+
         // The app may have moved to another domain since the backup. Its settings are the current ones, so they come last.
         let own_domain = format!("{}.{cluster_domain}", self.app.name);
-        let main_domain = copy::model_domain(&self.present.routes, &self.present.policies, &own_domain);
+        let main_domain = routes::model_domain(&self.present.routes, &self.present.policies, &own_domain);
+        let new_domain = main_domain.as_deref().filter(|domain| *domain != saved_domain);
 
-        for domain in [Some(saved_domain), main_domain.as_deref()].into_iter().flatten() {
+        for domain in [Some(saved_domain), new_domain].into_iter().flatten() {
             self.add_restricted_paths(saved, saved_domain, domain);
             self.follow_policies(saved, domain);
         }
@@ -50,7 +55,7 @@ impl Original {
                 continue;
             }
 
-            copy::adopt_prefix(&mut added.service, &self.app, &saved.app);
+            routes::adopt_prefix(&mut added.service, &self.app, &saved.app);
             saved.route_policies.insert(added.id.clone(), policy.clone());
             saved.routes.push(added);
         }
@@ -114,6 +119,11 @@ mod tests {
         let mut present = snapshot(&[("shop.test/", ""), ("shop.example/", "ann")]);
         present.policies.get_mut("shop.test/").unwrap().redirect_to = "shop.example".into();
         assert_eq!(copy_of(&[("shop.test/", "")], "shop", present), ["/ann"]);
+    }
+
+    #[test]
+    fn a_copy_of_an_app_that_was_taken_off_the_web_has_no_route() {
+        assert_eq!(copy_of(&[("shop.test/", "")], "shop", snapshot(&[])), [""; 0]);
     }
 
     #[test]

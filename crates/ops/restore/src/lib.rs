@@ -27,6 +27,7 @@
 mod access;
 mod app;
 mod app_data;
+mod app_routes;
 mod archive;
 mod copy;
 mod copy_access;

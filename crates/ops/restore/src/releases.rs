@@ -13,7 +13,7 @@ use flynn_types::parts::NewDownload;
 use crate::error::{Result, ResultExt as _, failure, has_code};
 use crate::saved::SavedApp;
 use crate::variables::{self, Redirection};
-use crate::{Cluster, copy, report};
+use crate::{Cluster, copy, report, routes};
 
 #[derive(Default)]
 pub(crate) struct Releases {
@@ -70,7 +70,7 @@ impl Releases {
 
     async fn create(&mut self, sources: &Sources<'_>, mut new: Release, app: &App) -> Result<String, ClientError> {
         let client = &sources.cluster.client;
-        copy::services(&mut new).for_each(|service| copy::adopt_prefix(service, &sources.saved.app, app));
+        copy::services(&mut new).for_each(|service| routes::adopt_prefix(service, &sources.saved.app, app));
 
         // The next restore takes a release with the saved id for the saved one, so a redirected release gets another id.
         let original = new.clone();

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use flynn_controller_client::{Client, ClientError};
+use flynn_controller_client::{Client, ClientError, serving_route};
 use flynn_types::controller::App;
 use flynn_types::error::ErrorCode;
 use flynn_types::router::{Certificate, Route, RouteKind, RoutePolicy};
 use serde_json::{Value, json};
 
-use crate::error::has_code;
+use crate::error::{Result, ResultExt as _, has_code};
 use crate::report;
 
 /// The routes of an app at one moment.
@@ -24,14 +24,13 @@ impl RouteSnapshot {
         Ok(Self { routes: client.app_routes(app_id).await?, policies: client.app_route_policies(app_id).await? })
     }
 
-    /// Returns the route that now takes the requests of a new HTTP route.
+    pub(crate) async fn read(client: &Client, app: &App) -> Result<Self> {
+        Self::take(client, &app.id).await.with_context(|| format!("list the routes of app {}", app.name))
+    }
+
+    /// Returns the route of the same domain that now takes the requests of a new HTTP route.
     pub(crate) fn route_above(&self, new: &Route) -> Option<&Route> {
-        let directory = |route: &Route| format!("{}/", route.path.trim_end_matches('/'));
-        let is_above = |route: &&Route| {
-            let is_same_site = route.domain == new.domain && route.port == new.port;
-            route.kind == RouteKind::Http && is_same_site && directory(new).starts_with(&directory(route))
-        };
-        self.routes.iter().filter(is_above).max_by_key(|route| route.path.len())
+        serving_route(&self.routes, new).filter(|route| route.domain == new.domain)
     }
 
     /// Returns the restriction that would be undercut by a new HTTP route: that of the route which takes its requests now, or,
@@ -181,6 +180,34 @@ pub(crate) fn policy_of_returning(
     Some(replacement_policy(&saved.cloned().unwrap_or_default(), restriction))
 }
 
+/// Returns the domain whose routes a copy gets: the app's own name, or else a domain with a password, or else any.
+///
+/// A domain that redirects would lead the visitors of the copy to the original.
+pub(crate) fn model_domain(
+    routes: &[Route],
+    policies: &BTreeMap<String, RoutePolicy>,
+    own_domain: &str,
+) -> Option<String> {
+    let policy = |route: &Route| policies.get(&route.id).cloned().unwrap_or_default();
+    let is_private = |domain: &str| {
+        let mut policies = routes.iter().filter(|route| route.domain == domain).map(policy);
+        policies.any(|policy| policy.is_private())
+    };
+
+    let roots = routes.iter().filter(|route| route.kind == RouteKind::Http && route.path == "/" && route.port == 0);
+    let serving = roots.filter(|route| policy(route).redirect_to.is_empty());
+    serving
+        .max_by_key(|route| (route.domain == own_domain, is_private(&route.domain)))
+        .map(|route| route.domain.clone())
+}
+
+/// The controller gives an app another prefix if a different app has the services of its name.
+pub(crate) fn adopt_prefix(service: &mut String, saved: &App, app: &App) {
+    if let Some(rest) = service.strip_prefix(saved.service_prefix()).filter(|rest| rest.starts_with('-')) {
+        *service = format!("{}{rest}", app.service_prefix());
+    }
+}
+
 /// Whether two routes match the same requests.
 pub(crate) fn matches_same_requests(one: &Route, other: &Route) -> bool {
     let path = |route: &Route| route.path.trim_end_matches('/').to_owned();
@@ -204,6 +231,7 @@ fn for_creation(route: &Route) -> Route {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::saved::SavedApp;
 
     fn http(domain: &str, path: &str) -> Route {
         Route { domain: domain.into(), path: path.into(), ..Route::default() }
@@ -268,6 +296,20 @@ mod tests {
         assert_eq!(policy(&present, "shop", "/helpers/"), Some(private));
         assert_eq!(policy(&present, "shop", "/help/new/"), None);
         assert_eq!(policy(&present, "www", "/"), None);
+    }
+
+    #[test]
+    fn a_copy_neither_redirects_to_the_original_nor_lacks_its_password() {
+        let mut saved = SavedApp::default();
+        let mut add = |domain: &str, policy| {
+            saved.routes.push(Route { id: domain.into(), domain: domain.into(), path: "/".into(), ..Route::default() });
+            saved.route_policies.insert(domain.to_owned(), serde_json::from_value(policy).unwrap());
+            model_domain(&saved.routes, &saved.route_policies, "shop.cluster.test")
+        };
+
+        assert_eq!(add("shop.cluster.test", json!({ "redirect_to": "admin.test" })), None);
+        assert_eq!(add("admin.test", json!({ "users": ["ann:salt:hash"] })).unwrap(), "admin.test");
+        assert_eq!(add("open.test", json!({})).unwrap(), "admin.test");
     }
 
     #[test]

@@ -50,10 +50,26 @@ fn a_site_that_was_closed_after_its_backup_stays_closed_as_a_copy_and_when_resto
         wait_for_status(&platform, &format!("https://ann:new@copy.demo.localhost{path}"), "404");
     }
 
+    // A restricted path that another app has taken over does not keep the app from being restored.
+    shop.run(
+        "flynn route remove shop.demo.localhost/admin/
+         flynn create --remote '' office
+         flynn -a office route add http shop.demo.localhost/admin/",
+    );
     shop.run("flynn cluster restore -q -y --file ../cluster.tar --app shop");
     let returned = shop.run("flynn route --json");
     let routes: Vec<serde_json::Value> = serde_json::from_str(&returned).unwrap();
     let api = routes.iter().find(|route| route["path"] == "/api/").expect(&returned);
     assert_eq!(api["https_redirect"], true, "{api}");
     assert!(api["hsts"].to_string().contains("200"), "{api}");
+
+    // The cluster has no room for the restricted path, so the open front page would take its requests.
+    shop.run(
+        "flynn -a office route remove shop.demo.localhost/admin/
+         flynn -a controller env set MAX_ROUTES_PER_APP=4",
+    );
+    let refusal = shop.run("! flynn cluster restore -q -y --file ../cluster.tar --app shop 2>&1");
+    let cause = "would serve shop.demo.localhost/admin without its restriction";
+    assert_contains(&refusal, &["back on its previous release", cause, "MAX_ROUTES_PER_APP"]);
+    wait_for_status(&platform, "https://shop.demo.localhost/", "200");
 }
