@@ -110,6 +110,26 @@ async fn a_path_keeps_its_password_if_the_new_cluster_refuses_its_route() {
 }
 
 #[tokio::test]
+async fn a_public_site_with_a_protected_path_moves_as_it_is() {
+    let rig = Rig::start().await;
+    rig.app("shop").await;
+    let domain = rig.get("/apps/shop/routes").await[0]["domain"].as_str().unwrap().to_owned();
+
+    let (elsewhere, output) = move_shop(&rig, &[&format!("route add http --basic-auth ann:x {domain}/admin/")]).await;
+
+    output.assert_eq(0, "Imported shop (added 2 routes, provisioned 0 resources)\n", "");
+    let policies = elsewhere.get("/apps/shop/route-policies").await;
+    for route in elsewhere.get("/apps/shop/routes").await.as_array().unwrap() {
+        let has_password = policies[route["id"].as_str().unwrap()]["users"].is_array();
+        assert_eq!(has_password, route["path"] == "/admin/", "{route} in {policies}");
+    }
+
+    // Beside the original, which keeps its routes, the import names the protection that it could not bring.
+    let beside = rig.flynn(&["import", "-r", "-n", "copy", "-f", "shop.tar"]).await;
+    assert!(beside.stderr.contains(&format!("the protected route {domain}/admin/ was not added")), "{beside:?}");
+}
+
+#[tokio::test]
 async fn a_private_app_stays_private_after_an_import() {
     let rig = Rig::start().await;
     rig.app("shop").await;

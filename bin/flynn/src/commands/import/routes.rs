@@ -38,20 +38,43 @@ impl Import<'_> {
         let mut saved: Vec<_> = self.contents.routes.iter().flatten().collect();
         saved.sort_by_key(|route| route.path.len());
 
+        let (controller, app) = (self.controller, &self.app.id);
+        let policies = &self.contents.extras.route_policies;
+        let default_routes = controller.app_routes(app).await?;
+
         let mut added = 0;
         let mut refused_restrictions = Vec::new();
         for route in saved {
-            let policy = self.contents.extras.route_policies.get(&route.id);
-            match self.controller.create_route_with_policy(&self.app.id, &self.copy_of(route), policy).await {
+            let policy = policies.get(&route.id);
+            let new = self.copy_of(route);
+
+            // The default route was restricted as a precaution. If the app had that very route, its own policy counts.
+            let is_same =
+                |it: &&Route| it.port == new.port && it.service == new.service && address(it) == address(&new);
+            if let Some(default) = default_routes.iter().find(is_same) {
+                if !policies.is_empty() {
+                    controller.set_route_policy(app, &default.id, &policy.cloned().unwrap_or_default()).await?;
+                }
+                continue;
+            }
+
+            match controller.create_route_with_policy(app, &new, policy).await {
                 Ok(_) => added += 1,
                 // Another app has the route, such as the exported one.
-                Err(ClientError::Status { error, .. }) if error.code == ErrorCode::Conflict => {}
+                Err(ClientError::Status { error, .. }) if error.code == ErrorCode::Conflict => {
+                    if policy.is_some_and(RoutePolicy::is_private) {
+                        output::message(&format!(
+                            "Warning: the protected route {} was not added, because another app or team has it. If you \
+                             move it to this app, protect it again.",
+                            address(route)
+                        ));
+                    }
+                }
                 Err(ClientError::Status { status, error, .. })
                     if error.code == ErrorCode::Validation || status == 403 =>
                 {
                     output::message(&format!("The route {} was not added: {}", address(route), error.message));
-                    refused_restrictions
-                        .extend(policy.filter(|it| it.is_private()).map(|policy| (self.copy_of(route), policy)));
+                    refused_restrictions.extend(policy.filter(|it| it.is_private()).map(|policy| (new, policy)));
                 }
                 Err(err) => return Err(err.into()),
             }
@@ -84,7 +107,8 @@ impl Import<'_> {
         policy.allowed_networks.clone_from(&restriction.allowed_networks);
         controller.set_route_policy(app, &serving.id, &policy).await?;
         output::message(&format!(
-            "The route {site} has got the restriction of {path}, which would otherwise be public."
+            "The route {site} has got the restriction of {path}, which would otherwise be public. First add the route \
+             {path} with its restriction, and then open {site} with `flynn route update`."
         ));
         Ok(())
     }
