@@ -61,6 +61,11 @@ pub(crate) async fn restore(cluster: &Cluster, saved_domain: &str, saved: &Saved
             Err(reason) if routes::is_refusal(&reason) => {
                 report(&format!("{}: {address} does not lead to it: {reason}", app.name));
                 if let Some(policy) = policy.filter(|policy| policy.is_private() && existing.is_none()) {
+                    report(&format!(
+                        "Warning: {address} was restricted, and another route may get its requests. Restore {} again as \
+                         soon as the route can be added.",
+                        app.name
+                    ));
                     refused.push(RefusedRestriction { route, policy, reason });
                 }
             }
@@ -94,11 +99,20 @@ async fn check_nothing_is_opened(
         let was_restricted = before.policies.get(&serving.id).is_some_and(RoutePolicy::is_private);
         let in_force = policies.get(&serving.id).cloned().unwrap_or_default();
         if !was_restricted && !keeps_out_as(&in_force, policy) {
-            let (serving, address) = (routes::address(serving), routes::address(route));
-            return Err(failure(format!(
-                "the route {serving} would serve {address} without its restriction. Remove the reason why the route \
-                 {address} was refused, and restore the app again: {reason}"
-            )));
+            let address = routes::address(route);
+            return Err(failure(if routes::matches_same_requests(serving, route) {
+                format!(
+                    "another app leads {address} to the service {} without its restriction. Remove that app's route, and \
+                     restore again",
+                    route.service
+                )
+            } else {
+                format!(
+                    "the route {} would serve {address} without its restriction. Remove the reason why the route \
+                     {address} was refused, and restore the app again: {reason}",
+                    routes::address(serving)
+                )
+            }));
         }
     }
     Ok(())

@@ -56,7 +56,8 @@ fn a_site_that_was_closed_after_its_backup_stays_closed_as_a_copy_and_when_resto
          flynn create --remote '' office
          flynn -a office route add http shop.demo.localhost/admin/",
     );
-    shop.run("flynn cluster restore -q -y --file ../cluster.tar --app shop");
+    let report = shop.run("flynn cluster restore -q -y --file ../cluster.tar --app shop 2>&1");
+    assert_contains(&report, &["Warning: shop.demo.localhost/admin was restricted"]);
     let returned = shop.run("flynn route --json");
     let routes: Vec<serde_json::Value> = serde_json::from_str(&returned).unwrap();
     let api = routes.iter().find(|route| route["path"] == "/api/").expect(&returned);
