@@ -78,12 +78,16 @@ async fn move_shop(rig: &Rig, lines: &[&str]) -> (Rig, CommandOutput) {
     (elsewhere, output)
 }
 
+async fn enable_automatic_certificates(rig: &Rig) {
+    let config = json!({ "enabled": true, "contact_email": "ops@example.com", "terms_of_service_agreed": true });
+    let _: Value = rig.send(Method::PUT, "/acme/config", &config).await;
+}
+
 #[tokio::test]
 async fn an_app_moves_with_its_paths_to_a_cluster_without_automatic_certificates() {
     let rig = Rig::start().await;
     rig.app("shop").await;
-    let config = json!({ "enabled": true, "contact_email": "ops@example.com", "terms_of_service_agreed": true });
-    let _: Value = rig.send(Method::PUT, "/acme/config", &config).await;
+    enable_automatic_certificates(&rig).await;
 
     let lines = ["route add http shop.org", "route add http shop.org/api/", "route add http --auto-tls auto.org"];
     let (_, output) = move_shop(&rig, &lines).await;
@@ -96,8 +100,7 @@ async fn an_app_moves_with_its_paths_to_a_cluster_without_automatic_certificates
 async fn a_path_keeps_its_password_if_the_new_cluster_refuses_its_route() {
     let rig = Rig::start().await;
     rig.app("shop").await;
-    let config = json!({ "enabled": true, "contact_email": "ops@example.com", "terms_of_service_agreed": true });
-    let _: Value = rig.send(Method::PUT, "/acme/config", &config).await;
+    enable_automatic_certificates(&rig).await;
 
     let lines = ["route add http shop.org", "route add http --auto-tls --basic-auth ann:secret shop.org/admin/"];
     let (elsewhere, output) = move_shop(&rig, &lines).await;

@@ -1,4 +1,4 @@
-//! Tells which route of a list visitors reach, and whom it admits. Pure.
+//! Matches addresses to routes, and compares the access restrictions of routes. Sends no requests.
 
 use std::collections::BTreeMap;
 

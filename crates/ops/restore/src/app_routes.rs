@@ -1,4 +1,4 @@
-//! Gives an app its saved routes, and keeps those that were added since the backup.
+//! Restores an app's routes from the backup. Routes that were added since the backup stay.
 //!
 //! A route that the controller refuses is reported and left out, unless that would open what the route restricted.
 

@@ -1,5 +1,4 @@
-//! Renames a saved app and its services. A copy gets names that share no service or domain with the original, and a replaced
-//! app keeps the names that its services have in this cluster.
+//! Renames a saved app and its services. A copy gets names that share no service or domain with the original.
 
 use flynn_types::controller::{Release, app_meta, check_app_name};
 use flynn_types::project::BORROWED_VOLUMES;

@@ -86,7 +86,7 @@ impl Import<'_> {
         Ok(added)
     }
 
-    /// Gives the restriction of a refused route to the open route that takes its requests instead.
+    /// Copies the users and allowed networks of a refused route to the public route that now serves its path.
     async fn keep_closed(&self, refused: &Route, restriction: &RoutePolicy) -> Result<(), Failure> {
         let (controller, app) = (self.controller, &self.app.id);
         let routes = controller.app_routes(app).await?;
